@@ -90,14 +90,17 @@ impl Walk {
                 tracing::info!(%partition, %error, "the placement is reached, but not confirmed yet");
             }
         }
-        self.hand_over(handle, preferred).await;
+        // A node that stops has just given its groups away.
+        if self.replication.groups().serves(preferred) {
+            self.hand_over(handle, preferred).await;
+        }
     }
 
     /// Gives leadership to this voter, if it can take it.
     async fn hand_over(&self, handle: &GroupHandle, to: NodeId) -> bool {
         let groups = self.replication.groups();
         let votes = handle.voter_sets().iter().all(|set| set.contains(&to));
-        to != groups.me() && votes && groups.mesh().is_reached(to) && handle.transfer_if_caught_up(to).await
+        to != groups.me() && votes && groups.mesh().is_reached(to) && handle.transfer_leadership(to, 0).await
     }
 
     /// Takes one step towards these voters. True when they are reached.

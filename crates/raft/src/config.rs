@@ -88,6 +88,10 @@ pub(crate) const QUESTIONS_WAITING_MAX: usize = 65_536;
 pub(crate) const QUESTIONS_PER_ROUND_MAX: usize = 4096;
 /// One try of a status question at one leader ends after this.
 pub(crate) const READ_TRY: Duration = Duration::from_millis(250);
+/// Longest time that a stopping node waits for others to lead in its place; an election would take as long.
+pub(crate) const RESIGN_WITHIN: Duration = Duration::from_secs(1);
+/// Its successor may lack so many entries: under load some are always on their way.
+pub(crate) const RESIGN_LAG_MAX: u64 = 16;
 /// Pause before a question or a batch is tried again.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(15);
 /// Pause before a question that may wait for its answer is asked again after nobody could answer it.

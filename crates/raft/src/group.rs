@@ -2,16 +2,16 @@
 
 use crate::{
     clock::boot_time,
-    config::{COMMIT_WAIT_MS_MAX, GroupsConfig},
+    config::{COMMIT_WAIT_MS_MAX, GroupsConfig, READ_TRY},
     machine::Machine,
-    network::Network,
+    network::{Network, Outbound},
     replica::{Replica, Replicated},
     stores::{SavedTerm, StartRaft},
     violations::Violations,
 };
 use futures_util::future::BoxFuture;
 use openraft::{
-    ChangeMembers, Raft, ServerState, SnapshotPolicy,
+    ChangeMembers, Instant as _, Raft, ServerState, SnapshotPolicy,
     async_runtime::watch::WatchReceiver as _,
     errors::{InitializeError, RaftError},
 };
@@ -21,25 +21,8 @@ use rollcall_storage::TypeConfig;
 use rollcall_types::{BootTime, GroupId, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
 };
-
-/// The highest commit position this node ever sent as a leader: no follower of its term knows a higher one.
-#[derive(Default, Debug)]
-pub(crate) struct CommitSent(AtomicU64);
-
-impl CommitSent {
-    pub(crate) fn raise(&self, index: u64) {
-        self.0.fetch_max(index, Ordering::SeqCst);
-    }
-
-    pub(crate) fn get(&self) -> u64 {
-        self.0.load(Ordering::SeqCst)
-    }
-}
 
 /// What is the same for every group, whatever its state.
 pub struct GroupHandle {
@@ -47,7 +30,7 @@ pub struct GroupHandle {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft<TypeConfig, Machine>,
     pub(crate) log: Arc<dyn SavedTerm>,
-    pub(crate) commit_sent: Arc<CommitSent>,
+    pub(crate) outbound: Arc<Outbound>,
     pub(crate) violations: Violations,
     pub(crate) uncommitted: Mutex<Uncommitted>,
 }
@@ -102,14 +85,14 @@ impl<S: Replicated> Group<S> {
         config: &GroupsConfig,
     ) -> Result<Self, GroupError> {
         let replica = Arc::new(Replica::new(state));
-        let commit_sent = Arc::new(CommitSent::default());
-        let network = Network { mesh: Arc::clone(mesh), me, group: id, commit_sent: Arc::clone(&commit_sent) };
+        let outbound = Arc::new(Outbound::default());
+        let network = Network { mesh: Arc::clone(mesh), me, group: id, outbound: Arc::clone(&outbound) };
         let (raft, log) = store
             .start(id, me.0, raft_config(config)?, network, replica.clone())
             .await
             .map_err(|reason| GroupError::Storage { group: id, reason })?;
         let (violations, uncommitted) = (Violations::new(id), Mutex::default());
-        let handle = Arc::new(GroupHandle { id, me, raft, log, commit_sent, violations, uncommitted });
+        let handle = Arc::new(GroupHandle { id, me, raft, log, outbound, violations, uncommitted });
         Ok(Group { handle, replica })
     }
 
@@ -300,21 +283,25 @@ impl GroupHandle {
         }
     }
 
-    /// Asks the group to be led by `to`, if that replica has all of the log. `false` when it lags or this node does
-    /// not lead.
-    pub async fn transfer_if_caught_up(&self, to: NodeId) -> bool {
-        let caught_up = {
-            let metrics = self.raft.metrics();
+    /// Asks the group to be led by `to`. `false` when that replica lacks more than `lag_max` entries or answers late, or this
+    /// node does not lead.
+    pub async fn transfer_leadership(&self, to: NodeId, lag_max: u64) -> bool {
+        let answers = {
+            let metrics = self.raft.data_metrics();
             let metrics = metrics.borrow_watched();
-            metrics.state == ServerState::Leader
-                && metrics
-                    .replication
-                    .as_ref()
-                    .and_then(|r| r.get(&to.0))
-                    .and_then(|matched| matched.as_ref().map(|l| l.index))
-                    .is_some_and(|index| Some(index) == metrics.last_log_index)
+            let sent = metrics.heartbeat.as_ref().and_then(|acknowledged| *acknowledged.get(&to.0)?);
+            sent.is_some_and(|sent| sent.elapsed() <= READ_TRY)
         };
-        caught_up && self.raft.trigger().transfer_leader(to.0).await.is_ok()
+        answers
+            && self.lag_of(to).is_some_and(|lag| lag <= lag_max)
+            && self.raft.trigger().transfer_leader(to.0).await.is_ok()
+    }
+
+    /// Whether a quorum has acknowledged something that this leader sent within the time of one try of a read.
+    pub(crate) fn is_acknowledged_by_quorum(&self) -> bool {
+        let metrics = self.raft.data_metrics();
+        let sent = metrics.borrow_watched().last_quorum_acked;
+        sent.is_some_and(|sent| sent.elapsed() <= READ_TRY)
     }
 
     /// How many committed entries are not applied here, as far as the leader has told; `None` while it has told nothing,

@@ -206,6 +206,12 @@ impl Groups {
         self.topology.load().names.get(&node).cloned()
     }
 
+    /// Whether a member has an incarnation that is not retired, as far as is known here.
+    #[must_use]
+    pub fn serves(&self, node: NodeId) -> bool {
+        self.cluster.replica.read().state.members().get(&node).is_some_and(|member| member.alive().is_some())
+    }
+
     /// The handle of a group with a replica here.
     #[must_use]
     pub fn handle(&self, group: GroupId) -> Option<Arc<GroupHandle>> {

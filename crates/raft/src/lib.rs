@@ -23,6 +23,7 @@ mod group;
 mod groups;
 mod hosting;
 mod housekeeping;
+mod leadership;
 mod living;
 mod machine;
 pub mod metrics;

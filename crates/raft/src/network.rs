@@ -3,7 +3,7 @@
 //! Every call is bounded: by the time openraft gives it, and entries by one of our own. The highest commit position ever sent is noted before it
 //! leaves: read points rest on it (`read_point`).
 
-use crate::{config::APPEND_WITHIN, group::CommitSent, payload};
+use crate::{config::APPEND_WITHIN, payload};
 use bytes::Bytes;
 use openraft::{
     AnyError, OptionalSend, RPCTypes,
@@ -19,17 +19,52 @@ use rollcall_proto::Kind;
 use rollcall_storage::{LogId, Snapshot, StoredMembership, TypeConfig, Vote};
 use rollcall_types::{GroupId, NodeId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+use tokio::sync::watch;
 
 /// Longest time a snapshot may take on its way.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(120);
+
+/// What all clients of one group share with its handle.
+#[derive(Default)]
+pub(crate) struct Outbound {
+    commit_sent: AtomicU64,
+    muted_term: watch::Sender<Option<u64>>,
+}
+
+impl Outbound {
+    /// The highest commit position this node ever sent as a leader: no follower of its term knows a higher one.
+    pub(crate) fn commit_sent(&self) -> u64 {
+        self.commit_sent.load(Ordering::SeqCst)
+    }
+
+    /// Holds the appends of this term back, or none. True when that is a change.
+    pub(crate) fn mute(&self, term: Option<u64>) -> bool {
+        self.muted_term.send_if_modified(|muted| std::mem::replace(muted, term) != term)
+    }
+
+    async fn may_send(&self, term: u64, within: Duration) -> bool {
+        let is_open = |muted: &Option<u64>| *muted != Some(term);
+        if is_open(&self.muted_term.borrow()) {
+            return true;
+        }
+        tokio::time::timeout(within, self.muted_term.subscribe().wait_for(is_open)).await.is_ok()
+    }
+}
 
 /// Makes the clients of one group.
 pub(crate) struct Network {
     pub(crate) mesh: Arc<dyn PeerLinks>,
     pub(crate) me: NodeId,
     pub(crate) group: GroupId,
-    pub(crate) commit_sent: Arc<CommitSent>,
+    pub(crate) outbound: Arc<Outbound>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -43,7 +78,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             group: self.group,
             // Appends of one group to one peer keep their order on the way; heartbeats may overtake.
             lane: self.group.0 + 1,
-            commit_sent: Arc::clone(&self.commit_sent),
+            outbound: Arc::clone(&self.outbound),
         }
     }
 
@@ -60,7 +95,7 @@ pub(crate) struct PeerClient {
     target: NodeId,
     group: GroupId,
     lane: u32,
-    commit_sent: Arc<CommitSent>,
+    outbound: Arc<Outbound>,
 }
 
 /// The head of a snapshot call: everything but the data.
@@ -108,8 +143,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.commit_sent.raise(rpc.leader_commit.as_ref().map_or(0, |c| c.index));
         let within = if rpc.entries.is_empty() { option.hard_ttl() } else { option.hard_ttl().max(APPEND_WITHIN) };
+        if !self.outbound.may_send(rpc.vote.leader_id.term, within).await {
+            return Err(self.failure(
+                CallError::Unreachable("no majority answers".to_owned()),
+                RPCTypes::AppendEntries,
+                within,
+            ));
+        }
+        self.outbound.commit_sent.fetch_max(rpc.leader_commit.as_ref().map_or(0, |c| c.index), Ordering::SeqCst);
         self.call(Kind::RaftAppend, self.lane, &rpc, RPCTypes::AppendEntries, within).await
     }
 

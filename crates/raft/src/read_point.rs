@@ -86,7 +86,7 @@ impl ReadPoints {
         let Some(applied) = self.applied_in_term(ask.group, term, until).await else {
             return PointAnswer::Unavailable;
         };
-        PointAnswer::Point { term, index: applied.index.max(handle.commit_sent.get()) }
+        PointAnswer::Point { term, index: applied.index.max(handle.outbound.commit_sent()) }
     }
 
     async fn applied_in_term(&self, group: GroupId, term: u64, until: Instant) -> Option<Position> {

@@ -11,7 +11,7 @@ use crate::{
     group::GroupError,
     groups::{Groups, Topology},
     hosting::Hosting,
-    housekeeping,
+    housekeeping, leadership,
     metrics::Metrics,
     operations,
     payload::{self, COMMAND_FORMAT_VERSION},
@@ -89,6 +89,7 @@ impl Replication {
                 metrics.clone(),
             ));
             tasks.spawn(housekeeping::watch_cluster_group(Arc::clone(&groups), stop.clone()));
+            tasks.spawn(until(stop.clone(), leadership::check_quorums(Arc::clone(&groups))));
             let hosting = Arc::new(Hosting { groups: Arc::clone(&groups), store: Arc::clone(&store), metrics });
             for partition in present_here(&groups, store.known_groups()) {
                 hosting.open(partition).await?;
@@ -329,20 +330,9 @@ impl Replication {
         self.groups.handle(GroupId(group)).ok_or_else(|| format!("group {group} has no replica here"))
     }
 
-    /// Hands over what this node leads, as far as another replica has caught up. Best effort, bounded.
+    /// Hands over what this node leads, and waits a bounded time for others to lead.
     pub fn hand_leadership_over(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            for handle in self.groups.handles().into_iter().filter(|h| h.is_leader()) {
-                for member in handle.voter_sets().into_iter().flatten() {
-                    if member != self.groups.me()
-                        && self.groups.mesh().is_reached(member)
-                        && handle.transfer_if_caught_up(member).await
-                    {
-                        break;
-                    }
-                }
-            }
-        })
+        Box::pin(leadership::resign(&self.groups))
     }
 
     /// Ends everything: followers, proposers, groups.

@@ -104,7 +104,11 @@ async fn round(groups: &Groups, mut waiting: Vec<Waiting>) {
     }
 }
 
-async fn ask(groups: &Groups, peer: NodeId, terms: &BTreeMap<GroupId, u64>) -> (NodeId, Option<ConfirmTermReply>) {
+pub(crate) async fn ask(
+    groups: &Groups,
+    peer: NodeId,
+    terms: &BTreeMap<GroupId, u64>,
+) -> (NodeId, Option<ConfirmTermReply>) {
     let asks = terms.iter().map(|(g, t)| TermOf { group: g.0, term: *t }).collect();
     let request = Bytes::from(ConfirmTermRequest { asks }.encode_to_vec());
     let reply = groups.mesh().call(peer, Kind::ConfirmTerm as u32, 0, 0, request, READ_TRY).await;

@@ -9,7 +9,7 @@ use crate::system::{self, SystemFault};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rollcall_test_cluster::Cluster;
-use rollcall_test_cluster::deadline;
+use rollcall_test_cluster::{deadline, metrics};
 use std::time::{Duration, Instant};
 
 /// How long a fault lasts that does not end by itself: longer than a lease and its margin, and an election after it.
@@ -63,6 +63,8 @@ pub enum Kind {
     OneWay(Target),
     /// A node dials all others, and nobody can dial it.
     Undialled(Target),
+    /// What a node sends arrives in time; what the others send to it takes so many milliseconds.
+    HearsLate(Target, u64),
     /// Two nodes do not hear each other; both hear the third.
     Bridge,
     /// A node without its clients; its peers still reach it.
@@ -113,7 +115,7 @@ const fn cell(name: &'static str, kind: Kind) -> Cell {
 }
 
 /// All cells, those of the short run first.
-pub const CELLS: [Cell; 36] = [
+pub const CELLS: [Cell; 37] = [
     cell("kill-leader", Kind::Kill(Target::Leader)),
     cell("kill-all", Kind::KillAll),
     cell("pause-leader-2x", Kind::Pause(Target::Leader, 2.0)),
@@ -127,6 +129,7 @@ pub const CELLS: [Cell; 36] = [
     cell("pause-follower-10x", Kind::Pause(Target::Follower, 10.0)),
     cell("isolate-follower", Kind::Isolate(Target::Follower)),
     cell("undialled-follower", Kind::Undialled(Target::Follower)),
+    cell("leader-hears-late", Kind::HearsLate(Target::Leader, 1_000)),
     cell("bridge", Kind::Bridge),
     cell("clients-cut", Kind::ClientsCut(Target::Follower)),
     cell("loss-20", Kind::Loss(20)),
@@ -196,6 +199,7 @@ impl Cell {
             | Kind::IsolateWithOtherLease(target)
             | Kind::OneWay(target)
             | Kind::Undialled(target)
+            | Kind::HearsLate(target, _)
             | Kind::ClientsCut(target)
             | Kind::Reset(target)
             | Kind::Narrow(target, _)
@@ -288,6 +292,7 @@ impl Cell {
             | Kind::IsolateWithOtherLease(_)
             | Kind::OneWay(_)
             | Kind::Undialled(_)
+            | Kind::HearsLate(..)
             | Kind::Bridge
             | Kind::ClientsCut(_)
             | Kind::Loss(_)
@@ -301,6 +306,7 @@ impl Cell {
                     Kind::Isolate(_) | Kind::IsolateWithOtherLease(_) => network.cut_from_peers(target),
                     Kind::OneWay(_) => packets::cut_one_way(network, target, next),
                     Kind::Undialled(_) => packets::cut_from_diallers(network, target),
+                    Kind::HearsLate(_, ms) => delaying.push(packets::hold_back(network, target, ms, 0)),
                     Kind::Bridge => {
                         packets::cut_one_way(network, target, next);
                         packets::cut_one_way(network, next, target);
@@ -314,6 +320,9 @@ impl Cell {
                     _ => packets::reset(network, target),
                 }
                 last(FAULT);
+                if let Kind::HearsLate(..) = self.kind {
+                    assert_others_took_over(cluster, target);
+                }
                 network.heal(target);
                 packets::heal(network, nodes);
                 drop(delaying);
@@ -328,6 +337,15 @@ impl Cell {
 
     fn line(&self, target: String, from_ns: Nanos, to_ns: Nanos) -> Fault {
         Fault { cell: self.name.to_owned(), fault: self.name.to_owned(), target, from_ns, to_ns }
+    }
+}
+
+/// The node leads nothing any more, and that has cost no other node its lease.
+fn assert_others_took_over(cluster: &Cluster, target: usize) {
+    assert_eq!(cluster.led_by(target), Ok(Vec::new()), "what {} still leads", cluster.nodes[target].name);
+    for node in cluster.others(target).into_iter().map(|other| &cluster.nodes[other]) {
+        let lost = metrics::samples(node.addresses.admin, "rollcall_leases_lost_total").expect("the node answers");
+        assert!(lost.iter().all(|sample| sample.value == 0.0), "{} has lost its lease", node.name);
     }
 }
 

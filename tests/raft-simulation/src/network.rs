@@ -58,6 +58,8 @@ pub enum Cut {
     Drops,
     /// They are kept, and arrive when the cut heals.
     Holds,
+    /// They take so many milliseconds longer.
+    Delays(u64),
 }
 
 /// How the network treats packets on links that are not cut.
@@ -175,8 +177,9 @@ impl State {
         match self.cuts.get(&(packet.from, packet.to)) {
             Some(Cut::Drops) => {}
             Some(Cut::Holds) => self.held.push(packet),
-            None => {
-                let delay = chance.between(self.weather.delay_min_us, self.weather.delay_max_us);
+            cut => {
+                let late_us = if let Some(Cut::Delays(ms)) = cut { ms * 1000 } else { 0 };
+                let delay = late_us + chance.between(self.weather.delay_min_us, self.weather.delay_max_us);
                 self.sent += 1;
                 self.under_way.insert((self.now_us + delay, digest, self.sent), packet);
             }
@@ -187,7 +190,7 @@ impl State {
         match self.cuts.get(&(packet.from, packet.to)) {
             Some(Cut::Drops) => return,
             Some(Cut::Holds) => return self.held.push(packet),
-            None => {}
+            Some(Cut::Delays(_)) | None => {}
         }
         (self.now_us, digest).hash(&mut self.trace);
         self.delivered += 1;

@@ -118,3 +118,19 @@ fn a_leader_that_lost_entries_it_had_sent_does_not_lead_on_in_their_term() {
         world.conclude();
     }
 }
+
+#[test]
+fn a_leader_that_stops_as_planned_has_a_successor_before_it_ends() {
+    for seed in 1..=4 {
+        let mut world = World::new(&Setting::three(seed));
+        world.load(true);
+        world.run(500);
+        let old = world.elected(0, &[]);
+        let handed = world.on(old, |replication| async move { replication.hand_leadership_over().await });
+        world.wait("the hand-over", &handed);
+        world.crash(old);
+        assert!(world.leader(0).is_some(), "seed {seed}");
+        world.start(old);
+        world.conclude();
+    }
+}

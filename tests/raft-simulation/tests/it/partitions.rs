@@ -72,21 +72,41 @@ fn a_leader_that_hears_and_is_not_heard_is_replaced() {
 }
 
 #[test]
-fn a_leader_that_is_heard_and_hears_nothing_answers_nothing() {
-    let mut world = World::new(&Setting::three(4));
-    world.load(true);
-    world.run(500);
-    let old = world.elected(0, &[]);
-    for other in world.others(old) {
-        world.cut_one_way(other, old, Cut::Drops);
+fn a_leader_that_is_heard_and_hears_late_or_nothing_answers_nothing_and_is_replaced() {
+    for (cut, load) in [(Cut::Drops, true), (Cut::Delays(400), true), (Cut::Delays(1000), false)] {
+        let mut world = World::new(&Setting::three(4));
+        world.load(load);
+        world.run(500);
+        let old = world.elected(0, &[]);
+        for other in world.others(old) {
+            world.cut_one_way(other, old, cut);
+        }
+        let begun = world.elapsed();
+        let new = world.elected(0, &[old]);
+        assert!(world.elapsed() - begun <= 2_500, "{cut:?}: elected after {} ms", world.elapsed() - begun);
+        world.claimed(new, "new");
+        refused(&mut world, old, "new");
+        world.heal();
+        for node in 1..=3 {
+            assert!(world.answered(node, "new").online);
+        }
+        world.conclude();
     }
-    world.run(1000);
-    refused(&mut world, old, "device-0");
-    world.run(5000);
+}
+
+#[test]
+fn a_leader_that_hears_nothing_for_a_moment_stays() {
+    let mut world = World::new(&Setting::three(10));
+    world.claimed(1, "kept");
+    let leader = world.elected(0, &[]);
+    for other in world.others(leader) {
+        world.cut_one_way(other, leader, Cut::Drops);
+    }
+    world.run(700);
     world.heal();
-    for node in 1..=3 {
-        world.answered(node, "device-0");
-    }
+    world.run(2000);
+    assert_eq!(world.leader(0), Some(leader));
+    world.claimed(leader, "new");
     world.conclude();
 }
 
