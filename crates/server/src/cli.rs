@@ -1,5 +1,6 @@
 //! The command line: every verb, with the options of those that have no folder of their own. What they do is elsewhere.
 
+use crate::account::AccountArguments;
 use crate::{
     bench::arguments::BenchCommand,
     management::arguments::{
@@ -170,16 +171,6 @@ pub(crate) struct WatchArguments {
     /// Print every event as one JSON object a line, with its id; also those that only say how far the stream is.
     #[arg(long)]
     pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct AccountArguments {
-    /// User name for Basic authentication.
-    #[arg(long, value_name = "NAME", env = "ROLLCALL_USER")]
-    pub(crate) user: Option<String>,
-    /// Its password; better in the variable, since others can read a command line.
-    #[arg(long, value_name = "PASSWORD", env = "ROLLCALL_PASSWORD", hide_env_values = true)]
-    pub(crate) password: Option<String>,
 }
 
 #[derive(Args, Debug)]

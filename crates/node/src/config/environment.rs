@@ -16,6 +16,8 @@ use toml::{Table, Value};
 const PREFIX: &str = "ROLLCALL_";
 const ADMIN_PASSWORD: &str = "ROLLCALL_ADMIN_PASSWORD";
 const ADMIN_PASSWORD_FILE: &str = "ROLLCALL_ADMIN_PASSWORD_FILE";
+/// No key of the file: the chart sets it, also for images of earlier releases, which refuse keys that they do not know.
+const ADMIN_FIREWALLED: &str = "ROLLCALL_ADMIN_FIREWALLED";
 /// Most entries that variables may make in one list of tables.
 const LIST_ENTRIES_MAX: usize = 1_000;
 
@@ -24,6 +26,7 @@ const LIST_ENTRIES_MAX: usize = 1_000;
 pub(super) struct Special {
     pub(super) admin_password: Option<Secret>,
     pub(super) admin_password_file: Option<PathBuf>,
+    pub(super) admin_firewalled: bool,
 }
 
 /// Lays the variables over what the file set, in the order of their names.
@@ -37,6 +40,10 @@ pub(super) fn apply(merged: &mut Merged, environment: impl IntoIterator<Item = (
         match name.as_str() {
             ADMIN_PASSWORD => special.admin_password = Some(Secret::new(value)),
             ADMIN_PASSWORD_FILE => special.admin_password_file = Some(PathBuf::from(value)),
+            ADMIN_FIREWALLED => match value.to_ascii_lowercase().parse() {
+                Ok(firewalled) => special.admin_firewalled = firewalled,
+                Err(_) => merged.problems.push(format!("{ADMIN_FIREWALLED} must be true or false, not {value:?}")),
+            },
             _ => {
                 if let Err(sentence) = set(merged, &name, &value) {
                     merged.problems.push(sentence);

@@ -36,6 +36,9 @@ pub struct ListenersConfig {
     pub admin: Option<SocketAddr>,
     /// Whether `admin` speaks TLS.
     pub admin_tls: bool,
+    /// Whether only operators and probes reach `admin`, as `ROLLCALL_ADMIN_FIREWALLED` says; not a key of the file.
+    #[serde(skip)]
+    pub admin_firewalled: bool,
     /// Traffic between nodes.
     pub mesh: SocketAddr,
     /// Whether a PROXY protocol header (version 1 or 2) is expected on the MQTT listeners.
@@ -58,6 +61,7 @@ impl Default for ListenersConfig {
             https: None,
             admin: Some(loopback(8081)),
             admin_tls: false,
+            admin_firewalled: false,
             mesh: loopback(7400),
             proxy_protocol: false,
             trusted_proxies: Vec::new(),

@@ -41,7 +41,7 @@ pub use error::ConfigError;
 pub use keys::{KEYS, Key, Kind};
 pub use listeners::{ListenerTls, ListenersConfig};
 pub use rollcall_quota::{Limits, Preset};
-pub use secret::{Secret, SecretPair, SecretUrl};
+pub use secret::{Secret, SecretPair, SecretUrl, read_secret};
 pub use show::Entry;
 pub use telemetry::{LogFormat, TelemetryConfig};
 
@@ -173,6 +173,7 @@ impl Config {
             .try_into()
             .map_err(|error: toml::de::Error| ConfigError::Refused { problems: vec![error.message().to_owned()] })?;
         config.auth.admin_password = special.admin_password;
+        config.listeners.admin_firewalled = special.admin_firewalled;
         secret::read_files(&mut config, special.admin_password_file.as_deref())?;
         let warnings = config.validate()?;
         Ok(Loaded { config, origins: merged.origins, warnings })

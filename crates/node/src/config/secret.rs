@@ -131,12 +131,15 @@ fn fill(secret: &mut Option<Secret>, file: Option<&Path>, key: &str, file_key: &
             problems: vec![format!("{key} and {file_key} are both set; set one of them")],
         });
     }
-    *secret = Some(read(file_key, path)?);
+    *secret = Some(read_secret(file_key, path)?);
     Ok(())
 }
 
 /// The content of a secret file, without the line end that editors add.
-fn read(named_by: &str, path: &Path) -> Result<Secret, ConfigError> {
+///
+/// # Errors
+/// When it cannot be read, is empty, too long or no text.
+pub fn read_secret(named_by: &str, path: &Path) -> Result<Secret, ConfigError> {
     let failed = |reason: String| ConfigError::SecretFile { key: named_by.to_owned(), path: path.to_owned(), reason };
     let mut bytes = Vec::new();
     fs::File::open(path)

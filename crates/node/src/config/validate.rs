@@ -206,10 +206,12 @@ impl Findings {
         {
             self.refuse(format!("listeners.trusted_proxies: {error}"));
         }
-        if let Some(admin) = listeners.admin.filter(|admin| !admin.ip().is_loopback() && !listeners.admin_tls) {
+        let is_guarded = listeners.admin_tls || listeners.admin_firewalled;
+        if let Some(admin) = listeners.admin.filter(|admin| !admin.ip().is_loopback() && !is_guarded) {
             self.warn(format!(
                 "listeners.admin is {admin}, where passwords and tokens of operators pass unencrypted; set \
-                 listeners.admin_tls = true, or let nobody but operators and probes reach it"
+                 listeners.admin_tls = true, or let nobody but operators and probes reach it and set \
+                 ROLLCALL_ADMIN_FIREWALLED=true"
             ));
         }
         let authorities = |tls: &super::ListenerTls| {

@@ -1,6 +1,6 @@
 //! The options of `rollcall bench`.
 
-use crate::cli::AccountArguments;
+use crate::account::AccountArguments;
 use clap::{Args, Subcommand, ValueEnum};
 use std::num::NonZeroU32;
 

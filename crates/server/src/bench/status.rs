@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    http::{ExchangeError, HttpConnection, PlainUrl, basic},
+    http::{ExchangeError, HttpConnection, PlainUrl},
     open_files,
     process_usage::Usage,
 };
@@ -105,12 +105,7 @@ pub(super) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
             "{connections} connections are more than the open files allowed (ulimit -n)"
         )));
     }
-    let authorization = match &arguments.account.user {
-        Some(user) if !arguments.no_auth => {
-            Some(basic(user, arguments.account.password.as_deref().unwrap_or_default()))
-        }
-        _ => None,
-    };
+    let authorization = if arguments.no_auth { None } else { arguments.account.authorization()? };
     let wanted = Wanted {
         method: arguments.method,
         path: &arguments.path_template,

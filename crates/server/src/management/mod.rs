@@ -14,7 +14,6 @@ use crate::{
     cli::{ManagementArguments, NodesArguments},
     configuration,
     failure::Failure,
-    http::basic,
     output, web_client,
 };
 use arguments::DrainArguments;
@@ -139,10 +138,9 @@ impl Api {
 
     /// Over this client, for what takes longer than an answer.
     fn with_agent(arguments: &ManagementArguments, agent: Agent) -> Result<Api, Failure> {
-        let account = &arguments.account;
         let authorization = match &arguments.as_node {
             Some(file) => Some(proof_of(file)?),
-            None => account.user.as_ref().map(|u| basic(u, account.password.as_deref().unwrap_or(""))),
+            None => arguments.account.authorization()?,
         };
         let base = format!("{}/api/v1", arguments.url.trim_end_matches('/'));
         Ok(Api { agent, base, authorization })

@@ -3,7 +3,7 @@
 
 mod question;
 
-use crate::{cli::StatusArguments, failure::Failure, http::basic, output};
+use crate::{cli::StatusArguments, failure::Failure, output};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use question::{Answer, NoAnswer, Questioner, Together};
 use serde_json::json;
@@ -31,8 +31,7 @@ type Outcome = Result<Answer, NoAnswer>;
 
 /// Asks about all ids, in their order.
 pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
-    let authorization =
-        arguments.account.user.as_ref().map(|user| basic(user, arguments.account.password.as_deref().unwrap_or("")));
+    let authorization = arguments.account.authorization()?;
     let questioner = Questioner::new(&arguments.url, authorization, arguments.retries, arguments.timeout_ms)?;
     let progress = progress(arguments);
     let mut printer = Printer { json: arguments.json, widths: Vec::new(), begun: false };

@@ -4,12 +4,7 @@
 mod event_source;
 mod line;
 
-use crate::{
-    cli::WatchArguments,
-    failure::Failure,
-    http::{basic, encode_segment},
-    output, web_client,
-};
+use crate::{cli::WatchArguments, failure::Failure, http::encode_segment, output, web_client};
 use event_source::{Event, next_event};
 use serde::Deserialize;
 use std::{
@@ -69,11 +64,10 @@ struct End {
 
 impl<'a> Watch<'a> {
     fn new(arguments: &'a WatchArguments) -> Result<Watch<'a>, Failure> {
-        let account = &arguments.account;
         Ok(Watch {
             arguments,
             nodes: arguments.url.iter().map(|url| web_client::streaming(url, SILENCE_MAX)).collect::<Result<_, _>>()?,
-            authorization: account.user.as_ref().map(|u| basic(u, account.password.as_deref().unwrap_or(""))),
+            authorization: arguments.account.authorization()?,
             from: arguments.from.clone(),
         })
     }

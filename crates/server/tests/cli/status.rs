@@ -115,3 +115,14 @@ fn an_id_too_long_for_a_path_is_asked_about_all_the_same() {
     let asked = ask(&url, std::iter::once(id), &["--json"]);
     assert!(asked.status.code() == Some(1) && out(&asked).contains("too long for a GET"));
 }
+
+#[test]
+fn a_password_is_read_from_a_file_unless_one_is_given() {
+    let (url, folder) = (gateway(), tempfile::tempdir().unwrap());
+    let file = folder.path().join("password");
+    let line = ["status", "on1", "--url", &url, "--user", "user0", "--password-file", file.to_str().unwrap()];
+    assert!(complaint(&run(&line)).contains("--password-file"), "there is no such file");
+    assert!(rollcall(&line).env("ROLLCALL_PASSWORD", "secret0").output().unwrap().status.success());
+    std::fs::write(&file, "\u{feff}secret0\r\n").unwrap();
+    assert!(run(&line).status.success());
+}

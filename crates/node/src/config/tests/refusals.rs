@@ -277,3 +277,12 @@ fn what_is_probably_not_meant_is_warned_of() {
     }
     assert_eq!(load(&format!("{three}expect_nodes = 3"), &[]).unwrap().warnings, Vec::<String>::new());
 }
+
+#[test]
+fn a_plain_admin_listener_off_loopback_is_warned_of_unless_it_is_firewalled() {
+    let file = "[listeners]\nadmin = \"0.0.0.0:8081\"\n";
+    let variables = |firewalled| [("ROLLCALL_ADMIN_PASSWORD", "x"), ("ROLLCALL_ADMIN_FIREWALLED", firewalled)];
+    assert!(load(file, &variables("false")).unwrap().warnings[0].contains("unencrypted"));
+    assert_eq!(load(file, &variables("true")).unwrap().warnings, [""; 0]);
+    assert!(refused(file, &variables("maybe"))[0].contains("must be true or false"));
+}
