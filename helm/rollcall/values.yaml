@@ -152,6 +152,16 @@ shutdown:
   # -- Seconds until a node that still drains is killed, the delay included.
   graceSeconds: 60
 
+preflight:
+  # -- Before an upgrade changes anything, one job pulls the image and another checks the settings. Switch it off where the same upgrade makes secrets of yours that the settings name.
+  enabled: true
+  # -- Seconds that each of them has. Give more where a pod may wait long for a machine or an image.
+  seconds: 45
+
+test:
+  # -- Keep the pod of a `helm test` that has passed, as `helm test --logs` needs it. `helm uninstall` does not remove it.
+  keepPod: true
+
 leave:
   # -- Seconds that the job before an upgrade gives the nodes that go to hand over what they hold. Helm waits for five minutes, unless its `--timeout` says more.
   waitSeconds: 900

@@ -1,9 +1,6 @@
-"""What the rendered chart does: its arguments, variables, files and hooks, run as three, then five, then three nodes in
-network namespaces with DNS names; then all pods come back at once under other addresses, and a change of settings rolls
-through. After each step every node is asked about every device.
-
-B-141: install, scale 3 to 5 to 3, rolling restart, node loss. B-143, B-145: all pods at once. B-150: restart is not
-leave. B-151: shrinking is a step with a check.
+"""The quick drill of the chart: its arguments, variables, files and hooks, run as processes in network namespaces with
+DNS names. Three nodes, five, three; all at once under other addresses. After each step every node is asked about every
+device. What takes kubelets, claims and Helm itself is in `tests/kubernetes`.
 
     python3 tests/deploy/chart_drill.py target/debug/rollcall
 """
@@ -13,15 +10,14 @@ import json
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.request
 from pathlib import Path
 
-import composing
+import settings
 from clients import Device, Reconnects, answers, awaited
 from pods import Cluster
-from rendering import Rendered, value_sets, variables
+from rendering import Rendered
 
 SECRET = "rc-rollcall"
 SECRETS = {SECRET: {"cluster-secret": "a-secret-of-the-drill", "admin-password": "admin-of-the-drill"}}
@@ -58,10 +54,10 @@ class Drill:
                 f"{client} connects", lambda pod=pod, client=client: Device(pod.address, client, USER, PASSWORD), 20
             )
 
-    def ask_everywhere(self, but=None):
+    def ask_everywhere(self):
         """Every node says of every device, of those of before, and of one never seen, what is."""
         began, before = time.monotonic(), self.questions
-        pods = [pod for pod in self.cluster.running() if pod is not but]
+        pods = self.cluster.running()
         for pod in pods:
             for client, device in self.devices.items():
                 self.reconnects.look_after(device)
@@ -95,43 +91,8 @@ class Drill:
         self.say(f"helm test: {output.strip().splitlines()[-1]}")
 
 
-def settings_are_understood(program):
-    """What the chart sets for any of its values, the program takes: it prints the settings, or says what is wrong."""
-    for name, values in value_sets().items():
-        rendered = Rendered(values)
-        fields = {"metadata.name": "presence-0", "metadata.labels['topology.kubernetes.io/zone']": "z1"}
-        environment = variables(rendered.node(), fields)
-        with tempfile.TemporaryDirectory() as folder:
-            for key, value in environment.items():
-                if key.endswith("_FILE"):
-                    environment[key] = value.replace("/etc/rollcall", folder)
-                    file = Path(environment[key])
-                    file.parent.mkdir(parents=True, exist_ok=True)
-                    file.write_text("a-secret-that-is-long-enough-for-hmac")
-            ran = subprocess.run(
-                [program, "config", "show"], env=environment, capture_output=True, text=True, check=False
-            )
-        assert ran.returncode == 0, f"values {name}: {ran.stderr}"
-        unknown = [key for key in environment if "__" in key and key not in ran.stdout]
-        assert not unknown, f"values {name}: nothing is set by {unknown}: {ran.stdout}"
-
-
-def compose_settings_are_understood(program):
-    """The same of the compose file, as Compose v2 fills it in."""
-    for name, service in composing.services().items():
-        if service["image"] != composing.IMAGE:
-            continue
-        ran = subprocess.run(
-            [program, "config", "show"], env=service["environment"], capture_output=True, text=True, check=False
-        )
-        assert ran.returncode == 0, f"service {name}: {ran.stderr}"
-        unknown = [key for key in service["environment"] if "__" in key and key not in ran.stdout]
-        assert not unknown, f"service {name}: nothing is set by {unknown}: {ran.stdout}"
-
-
 def drill(program):
-    settings_are_understood(program)
-    compose_settings_are_understood(program)
+    settings.check(program)
     three, five = Rendered(), Rendered({"replicas": 5}, upgrade=True)
     with Cluster(program, three, SECRETS) as cluster:
         run = Drill(cluster)
@@ -149,7 +110,6 @@ def drill(program):
         run.ask_everywhere()
         run.connect()
         run.ask_everywhere()
-        run.checked(five)
         members = run.members()
         assert len(members) == 5 and founders.items() <= members.items(), members
 
@@ -179,7 +139,6 @@ def drill(program):
         run.ask_everywhere()
         run.connect()
         run.ask_everywhere()
-        run.checked(back)
 
         # All pods at once, every address another one.
         before = {pod.address for pod in cluster.running()}
@@ -195,45 +154,6 @@ def drill(program):
         run.ask_everywhere()
         assert run.members() == founders, "a restart is not a leave, and not a join"
 
-        # A change of settings rolls through, one pod after the other; the devices of the others stay.
-        changed = Rendered({"replicas": 3, "config": {"limits": {"client_filters": 50}}}, upgrade=True)
-        cluster.upgrade(changed)
-        cluster.all_ready(READY_S)
-        assert run.members() == founders
-        run.gone |= set(run.devices)
-        run.devices = {}
-        run.connect()
-        run.ask_everywhere()
-        run.say("a change of settings rolled through")
-
-        # A node that left does not come back with its old data; with an empty claim it does.
-        returned = cluster.pods[3]
-        returned.ends.clear()
-        four = Rendered({"replicas": 4, "config": {"limits": {"client_filters": 50}}}, upgrade=True)
-        cluster.upgrade(four)
-        awaited("the pod with the data of a member that left ends", lambda: (cluster.tend(), returned.ends)[1], 60)
-        assert returned.ends[0] != 0 and run.members() == founders, returned.ends
-        run.ask_everywhere(but=returned)
-        run.say("a pod with the data of a member that left does not start, and the others go on")
-        returned.stop()
-        returned.stopped()
-        cluster.delete_claim(3)
-        returned.schedule()
-        run.say(f"3 to 4 with an empty claim: ready after {cluster.all_ready(READY_S):.1f} s")
-        run.connect()
-        run.ask_everywhere()
-
-        # `kubectl scale` runs no hook: the pod drains and stays a member, until the next upgrade's job lets it leave.
-        returned.stop()
-        code = returned.stopped()
-        assert code == 0 and len(run.members()) == 4, (code, run.members())
-        output = cluster.upgrade(Rendered({"replicas": 3, "config": {"limits": {"client_filters": 50}}}, upgrade=True))
-        assert "rc-rollcall-3 has left" in output and run.members() == founders, output
-        client = f"device-{run.rounds}-3"
-        run.devices.pop(client).close()
-        run.gone.add(client)
-        run.ask_everywhere()
-        run.say("a pod that was scaled away was down, and left with the next upgrade")
         password_changed(run, cluster, back)
         run.say(f"all held: {run.questions} questions answered rightly")
 

@@ -135,8 +135,6 @@ class Pod:
         os.chown(self.claim, ACCOUNT, ACCOUNT)
         self.namespace = cluster.network.join(f"p{ordinal}", f"pod{ordinal}")
         self.process = None
-        self.starts = 0
-        self.ends = []
         self.wanted = False
 
     def schedule(self):
@@ -151,7 +149,6 @@ class Pod:
     def start(self):
         container = self.template["containers"][0]
         environment = variables(container, {"metadata.name": self.name}, self.cluster.secrets)
-        self.starts += 1
         with open(self.cluster.folder / f"{self.name}.log", "a") as log:
             self.process = self.cluster.contained(
                 self.namespace, container["command"] + container["args"], environment, log, self.claim
@@ -265,9 +262,7 @@ class Cluster:
         """What happens by itself in a cluster: ended containers start again, services follow readiness. True when all
         pods are ready."""
         for pod in self.running():
-            code = pod.process.poll()
-            if code is not None:
-                pod.ends.append(code)
+            if pod.process.poll() is not None:
                 pod.start()
         ready = [pod for pod in self.running() if pod.ready()]
         name = self.stateful_set["metadata"]["name"]
@@ -312,19 +307,13 @@ class Cluster:
 
     def follow(self, rendered):
         """What the StatefulSet's controller does with the new object."""
-        before, self.stateful_set = self.stateful_set, rendered.one("StatefulSet")
+        self.stateful_set = rendered.one("StatefulSet")
         replicas = self.stateful_set["spec"]["replicas"]
         going = [pod for pod in self.running() if pod.ordinal >= replicas]
         for pod in going:
             pod.stop()
         for pod in going:
             pod.stopped()
-        if before["spec"]["template"] != self.stateful_set["spec"]["template"]:
-            for pod in sorted(self.running(), key=lambda pod: -pod.ordinal):
-                pod.stop()
-                pod.stopped()
-                pod.schedule()
-                self.all_ready(120)
         for ordinal in range(replicas):
             if ordinal not in self.pods:
                 self.pods[ordinal] = Pod(self, ordinal)
@@ -340,9 +329,3 @@ class Cluster:
         for pod in pods:
             pod.schedule()
         return codes
-
-    def delete_claim(self, ordinal):
-        """`kubectl delete pvc` of a pod that is gone."""
-        shutil.rmtree(self.pods[ordinal].claim)
-        self.pods[ordinal].claim.mkdir()
-        os.chown(self.pods[ordinal].claim, ACCOUNT, ACCOUNT)

@@ -22,6 +22,7 @@ A cluster of [Rollcall](../../README.md) nodes as a StatefulSet. How to use it:
 
 ```sh
 helm install rollcall helm/rollcall --set image.repository=registry.example/rollcall
+kubectl rollout status statefulset/rollcall
 helm test rollcall
 ```
 

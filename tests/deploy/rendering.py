@@ -51,9 +51,13 @@ class Rendered:
         """The container that is a node."""
         return self.pod()["containers"][0]
 
+    def job(self, component):
+        """One of the jobs that run before an upgrade."""
+        return next(job for job in self.all("Job") if job["metadata"]["name"].endswith(f"-{component}"))
+
     def leave(self):
-        """The container of the job that runs before an upgrade."""
-        return self.one("Job")["spec"]["template"]["spec"]["containers"][0]
+        """The container of the job that lets members leave."""
+        return self.job("leave")["spec"]["template"]["spec"]["containers"][0]
 
 
 def values_in(name):

@@ -248,8 +248,8 @@ class Pods(unittest.TestCase):
     def test_containers_run_without_rights(self):
         for values in value_sets().values():
             rendered = Rendered(values)
-            job, check = rendered.one("Job")["spec"]["template"]["spec"], rendered.all("Pod")
-            for pod in [rendered.pod(), job, *(pod["spec"] for pod in check)]:
+            hooks = [job["spec"]["template"] for job in rendered.all("Job")] + rendered.all("Pod")
+            for pod in [rendered.pod(), *(hook["spec"] for hook in hooks)]:
                 self.assertIs(pod["securityContext"]["runAsNonRoot"], True)
                 self.assertIs(pod["automountServiceAccountToken"], False)
                 for container in pod["containers"]:
@@ -371,7 +371,7 @@ class Leaving(unittest.TestCase):
     """B-151, B-152: shrinking is a step of its own, before anything is changed, with a check."""
 
     def test_the_job_runs_before_every_upgrade_and_rollback_and_knows_how_many_stay(self):
-        job = Rendered({"replicas": 3}, upgrade=True).one("Job")
+        job = Rendered({"replicas": 3}, upgrade=True).job("leave")
         self.assertEqual(job["metadata"]["annotations"]["helm.sh/hook"], "pre-upgrade,pre-rollback")
         self.assertGreater(
             job["spec"]["activeDeadlineSeconds"],
@@ -397,6 +397,28 @@ class Leaving(unittest.TestCase):
         self.assertIn("WARNING: 2 nodes survive no failure", Rendered({"replicas": 2}, upgrade=True).notes)
         self.assertNotIn("WARNING", Rendered().notes)
         self.assertIn("kubectl scale", Rendered().notes)
+
+
+class Preflight(unittest.TestCase):
+    """An upgrade that cannot work fails early, and has changed nothing."""
+
+    def test_image_and_settings_are_tried_before_anybody_leaves(self):
+        jobs = Rendered(upgrade=True).all("Job")
+        jobs.sort(key=lambda job: int(job["metadata"]["annotations"]["helm.sh/hook-weight"]))
+        names = [job["metadata"]["name"].removeprefix(f"{NAME}-") for job in jobs]
+        self.assertEqual(names, ["pull-image", "check-settings", "leave"])
+        self.assertEqual(len(Rendered({"preflight": {"enabled": False}}).all("Job")), 1)
+
+    def test_the_settings_are_those_of_a_node_without_what_the_upgrade_makes(self):
+        def checking(rendered):
+            return rendered.job("check-settings")["spec"]["template"]["spec"]
+
+        plain = Rendered(values_in("existing-secrets"))
+        self.assertEqual(checking(plain)["containers"][0]["env"], plain.node()["env"])
+        made = Rendered(values_in("everything"))
+        for later in ("user-backend", "LISTENERS__MQTTS", "CLUSTER__TLS"):
+            self.assertIn(later, json.dumps(made.pod()))
+            self.assertNotIn(later, json.dumps(checking(made)))
 
 
 class Checking(unittest.TestCase):

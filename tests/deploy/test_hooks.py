@@ -91,7 +91,7 @@ class Leaving(unittest.TestCase):
             self.assertEqual((run.code, run.told), (1, []), run.said)
             self.assertNotIn("no member has to go", run.said)
             self.assertIn("--no-hooks", run.said)
-            self.assertLess(run.waited, 200, "Helm itself gives up after five minutes")
+            self.assertLess(run.waited, 40, "an upgrade names its cause within a minute")
 
     def test_a_password_that_was_changed_is_told_at_once(self):
         for code in ("401: user name or password missing or wrong", "403: the account may not"):
@@ -115,6 +115,7 @@ class Leaving(unittest.TestCase):
         hiccup = (1, UNREACHED)
         run = shrink(nodes=[hiccup, four, hiccup, four, hiccup, three], leave=[hiccup, "leaving\n"])
         self.assertEqual((run.code, run.told), (0, [f"{NAME}-3"]), run.said)
+        self.assertNotIn("--no-hooks", run.said)
 
     def test_a_member_that_stays_and_is_down_keeps_all(self):
         run = shrink(nodes=[table(**FIVE | {"n1": "down"})])

@@ -31,7 +31,7 @@ awaited() {
 # that this is tried again.
 published() {
     report=$(rollcall bench publish --target "$1:1883" --subscribe-target "$2:1883" --clients 1 --qos 1 --rate 20 \
-        --duration-s 1 --warm-up-ms 0 --topic-prefix "$3" --username "$ROLLCALL_USER" --json) &&
+        --duration-s 1 --warm-up-ms 0 --topic-prefix "$3" --username "$ROLLCALL_USER" --json 2>&1) &&
         echo "$report" | grep -q '"missing": 0,' && echo "$report" | grep -q '"unacknowledged": 0,'
 }
 round=$(date +%s)

@@ -6,7 +6,7 @@
 set -u
 began=$(date +%s)
 # A cluster that nobody reaches for so long is down, and not only busy with an election.
-ANSWER_SECONDS=120
+ANSWER_SECONDS=30
 line='
 '
 say() { echo "leave: $*"; }
@@ -38,14 +38,11 @@ member() {
     return 1
 }
 
-told=no
+# A network policy lets a new pod through only after a moment.
 until listed; do
-    if [ "$told" = no ]; then
-        say "no node answers at $ROLLCALL_ADMIN_URL yet: $said"
-        say "if the whole cluster is down, and this upgrade is to repair it: \`helm upgrade --no-hooks\`, with as many replicas as now"
-        told=yes
-    fi
-    in_time "$ANSWER_SECONDS" || stop "no node answers: $said"
+    in_time "$ANSWER_SECONDS" ||
+        stop "no node answers at $ROLLCALL_ADMIN_URL: $said${line}If the whole cluster is down, and this upgrade is to repair" \
+            "it: \`helm upgrade --no-hooks\`, with as many replicas as now"
     sleep 2
 done
 

@@ -54,6 +54,11 @@ podDisruptionBudget:
 shutdown:
   delaySeconds: 5
   graceSeconds: 60
+preflight:
+  enabled: true
+  seconds: 45
+test:
+  keepPod: true
 leave:
   waitSeconds: 900
 networkPolicy:

@@ -159,6 +159,19 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{- if and .Release.IsInstall (lt (int .Values.replicas) (int .Values.cluster.bootstrapNodes)) -}}
 {{- fail (printf "replicas is %d, but cluster.bootstrapNodes is %d: a cluster is founded when all of its founders run; set bootstrapNodes to %d" (int .Values.replicas) (int .Values.cluster.bootstrapNodes) (int .Values.replicas)) -}}
 {{- end -}}
+{{- /* Pods that are all ready prove the name that their data has. */ -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "rollcall.fullname" .) -}}
+{{- if eq (int (dig "status" "readyReplicas" 0 $running)) (int (dig "spec" "replicas" 0 $running) | default -1) -}}
+{{- $names := list -}}
+{{- range (first $running.spec.template.spec.containers).env -}}
+{{- if eq .name "ROLLCALL_CLUSTER__NAME" -}}
+{{- $names = append $names .value -}}
+{{- end -}}
+{{- end -}}
+{{- if and $names (not (has .Values.cluster.name $names)) -}}
+{{- fail (printf "cluster.name is fixed when a cluster is made: this one's is %s" (last $names)) -}}
+{{- end -}}
+{{- end -}}
 {{- $issuers := or (and .Values.tls.enabled .Values.tls.certManager) (and .Values.cluster.tls.enabled .Values.cluster.tls.certManager) -}}
 {{- if and $issuers (not .Values.certManager.issuerRef.name) -}}
 {{- fail "cert-manager is to make certificates: set certManager.issuerRef.name" -}}

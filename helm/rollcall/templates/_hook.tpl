@@ -1,5 +1,5 @@
-{{- /* The pod of a hook: one container that runs a script with the program's verbs. Takes the root as `root`, the file
-       as `script`, the component as `component`, and further variables as `env`. */ -}}
+{{- /* The pod of a hook: one container that runs a script with the program's verbs. Takes the root as `root`, the text as `script`
+       and the component as `component`. With `env` it has these variables and the account admin, with `asNode` what a node reads. */ -}}
 {{- define "rollcall.hookPod" -}}
 {{- $root := .root -}}
 restartPolicy: Never
@@ -22,6 +22,7 @@ securityContext:
   runAsNonRoot: true
   runAsUser: 10001
   runAsGroup: 10001
+  fsGroup: 10001
   seccompProfile:
     type: RuntimeDefault
 containers:
@@ -33,6 +34,7 @@ containers:
       readOnlyRootFilesystem: true
       capabilities:
         drop: [ALL]
+    {{- if .env }}
     env:
       - name: ROLLCALL_USER
         value: admin
@@ -47,8 +49,48 @@ containers:
       - name: {{ $key }}
         value: {{ $value | quote }}
       {{- end }}
+    {{- end }}
     command: ["/bin/sh", "-c"]
     args:
       - |
-        {{- $root.Files.Get .script | nindent 8 }}
+        {{- .script | nindent 8 }}
+    {{- if .asNode }}
+    {{- $node := dict "Values" $root.Values "Release" $root.Release "Chart" $root.Chart "Preflight" true }}
+    env:
+      {{- include "rollcall.env" $node | nindent 6 }}
+    volumeMounts:
+      {{- include "rollcall.mounts" $node | nindent 6 }}
+volumes:
+  {{- include "rollcall.volumes" $node | nindent 2 }}
+    {{- end }}
+{{- end -}}
+
+{{- /* The job around such a pod. Takes the same, and `hook`, `weight`, and `seconds` until it has failed. */ -}}
+{{- define "rollcall.hookJob" -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "rollcall.fullname" .root }}-{{ .component }}
+  labels:
+    {{- include "rollcall.labels" .root | nindent 4 }}
+    app.kubernetes.io/component: {{ .component }}
+  annotations:
+    helm.sh/hook: {{ .hook }}
+    helm.sh/hook-weight: {{ .weight | quote }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    # From Helm 3.18 on it shows what the job said.
+    helm.sh/hook-output-log-policy: hook-succeeded,hook-failed
+spec:
+  # The scripts try again where that can help.
+  backoffLimit: 0
+  activeDeadlineSeconds: {{ .seconds }}
+  # One that has failed stays for a day, with its log.
+  ttlSecondsAfterFinished: 86400
+  template:
+    metadata:
+      labels:
+        {{- include "rollcall.selector" .root | nindent 8 }}
+        app.kubernetes.io/component: {{ .component }}
+    spec:
+      {{- include "rollcall.hookPod" . | nindent 6 }}
 {{- end -}}

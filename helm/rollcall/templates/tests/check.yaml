@@ -15,7 +15,8 @@ metadata:
     app.kubernetes.io/component: check
   annotations:
     helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation
+    helm.sh/hook-delete-policy: before-hook-creation{{ if not .Values.test.keepPod }},hook-succeeded{{ end }}
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
-  {{- include "rollcall.hookPod" (dict "root" . "script" "files/check.sh" "component" "check" "env" (dict "HOSTS" (join " " $hosts))) | nindent 2 }}
+  {{- include "rollcall.hookPod" (dict "root" . "script" (.Files.Get "files/check.sh") "component" "check" "env" (dict "HOSTS" (join " " $hosts))) | nindent 2 }}
 {{- end }}

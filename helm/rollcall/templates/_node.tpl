@@ -1,0 +1,187 @@
+{{- /* What a node reads: its variables and its files. The job that checks the settings before an upgrade gets the same, with
+       `Preflight` set: it does without what that very upgrade makes, passwords of new users and certificates of cert-manager. */ -}}
+{{- define "rollcall.env" -}}
+{{- $address := .Values.listeners.address -}}
+- name: ROLLCALL_NODE__NAME
+  valueFrom:
+    fieldRef:
+      fieldPath: metadata.name
+{{- with .Values.zonePodLabel }}
+- name: ROLLCALL_NODE__ZONE
+  valueFrom:
+    fieldRef:
+      fieldPath: metadata.labels['{{ . }}']
+{{- end }}
+# A name, not an address: it is resolved again at every dial, so that a pod may come back anywhere.
+- name: ROLLCALL_NODE__ADVERTISE_HOST
+  value: $(ROLLCALL_NODE__NAME).{{ include "rollcall.domain" . }}
+- name: ROLLCALL_NODE__DATA_DIR
+  value: /var/lib/rollcall/data
+- name: ROLLCALL_CLUSTER__NAME
+  value: {{ .Values.cluster.name | quote }}
+- name: ROLLCALL_CLUSTER__SEEDS
+  value: {{ include "rollcall.seeds" . | quote }}
+- name: ROLLCALL_CLUSTER__EXPECT_NODES
+  value: {{ .Values.cluster.bootstrapNodes | quote }}
+- name: ROLLCALL_CLUSTER__PARTITIONS
+  value: {{ .Values.cluster.partitions | quote }}
+- name: ROLLCALL_CLUSTER__REPLICAS
+  value: {{ .Values.cluster.copies | quote }}
+- name: ROLLCALL_CLUSTER__SECRET_FILE
+  value: /etc/rollcall/secrets/cluster-secret
+{{- if and .Values.cluster.tls.enabled (not (and .Preflight .Values.cluster.tls.certManager)) }}
+- name: ROLLCALL_CLUSTER__TLS__CA_FILE
+  value: /etc/rollcall/mesh-tls/ca.crt
+- name: ROLLCALL_CLUSTER__TLS__CERT_FILE
+  value: /etc/rollcall/mesh-tls/tls.crt
+- name: ROLLCALL_CLUSTER__TLS__KEY_FILE
+  value: /etc/rollcall/mesh-tls/tls.key
+{{- end }}
+- name: ROLLCALL_ADMIN_PASSWORD_FILE
+  value: /etc/rollcall/secrets/admin-password
+# For the program's verbs under `kubectl exec`.
+- name: ROLLCALL_USER
+  value: admin
+- name: ROLLCALL_PASSWORD_FILE
+  value: /etc/rollcall/secrets/admin-password
+{{- if .Values.networkPolicy.enabled }}
+- name: ROLLCALL_ADMIN_FIREWALLED
+  value: "true"
+{{- end }}
+{{- range $place, $user := .Values.users }}
+- name: ROLLCALL_AUTH__BOOTSTRAP_USERS__{{ $place }}__USERNAME
+  value: {{ $user.username | quote }}
+- name: ROLLCALL_AUTH__BOOTSTRAP_USERS__{{ $place }}__PASSWORD_FILE
+  value: /etc/rollcall/secrets/user-{{ $place }}
+- name: ROLLCALL_AUTH__BOOTSTRAP_USERS__{{ $place }}__ROLE
+  value: {{ $user.role | default "client" | quote }}
+{{- end }}
+- name: ROLLCALL_LISTENERS__MQTT
+  value: "{{ $address }}:1883"
+{{- if .Values.listeners.ws }}
+- name: ROLLCALL_LISTENERS__WS
+  value: "{{ $address }}:8083"
+{{- end }}
+- name: ROLLCALL_LISTENERS__HTTP
+  value: "{{ $address }}:8080"
+- name: ROLLCALL_LISTENERS__ADMIN
+  value: "{{ $address }}:8081"
+- name: ROLLCALL_LISTENERS__MESH
+  value: "{{ $address }}:7400"
+{{- if .Values.tls.enabled }}
+{{- if not (and .Preflight .Values.tls.certManager) }}
+- name: ROLLCALL_LISTENERS__MQTTS
+  value: "{{ $address }}:8883"
+{{- if .Values.listeners.ws }}
+- name: ROLLCALL_LISTENERS__WSS
+  value: "{{ $address }}:8084"
+{{- end }}
+- name: ROLLCALL_LISTENERS__HTTPS
+  value: "{{ $address }}:8443"
+{{- end }}
+- name: ROLLCALL_LISTENERS__TLS__0__CERT_FILE
+  value: /etc/rollcall/tls/tls.crt
+- name: ROLLCALL_LISTENERS__TLS__0__KEY_FILE
+  value: /etc/rollcall/tls/tls.key
+{{- if .Values.tls.clientCaSecretName }}
+- name: ROLLCALL_LISTENERS__TLS__0__CLIENT_CA_FILE
+  value: /etc/rollcall/client-ca/ca.crt
+{{- end }}
+{{- end }}
+{{- $logged := dig "telemetry" "log_format" "" .Values.config }}
+{{- if not $logged }}
+- name: ROLLCALL_TELEMETRY__LOG_FORMAT
+  value: json
+{{- end }}
+{{- range $section, $keys := .Values.config }}
+{{- include "rollcall.settings" (dict "prefix" (printf "ROLLCALL_%s" (upper $section)) "keys" $keys) }}
+{{- end }}
+{{- with .Values.extraEnv }}
+{{- toYaml . | nindent 0 }}
+{{- end }}
+{{- end -}}
+
+{{- define "rollcall.mounts" -}}
+- name: secrets
+  mountPath: /etc/rollcall/secrets
+  readOnly: true
+{{- range .Values.secretFiles }}
+- name: files-{{ . }}
+  mountPath: /etc/rollcall/files/{{ . }}
+  readOnly: true
+{{- end }}
+{{- if .Values.tls.enabled }}
+- name: tls
+  mountPath: /etc/rollcall/tls
+  readOnly: true
+{{- if .Values.tls.clientCaSecretName }}
+- name: client-ca
+  mountPath: /etc/rollcall/client-ca
+  readOnly: true
+{{- end }}
+{{- end }}
+{{- if .Values.cluster.tls.enabled }}
+- name: mesh-tls
+  mountPath: /etc/rollcall/mesh-tls
+  readOnly: true
+{{- end }}
+{{- end -}}
+
+{{- /* Without a secret a node waits, and the job starts and names the file that it lacks. */ -}}
+{{- define "rollcall.volumes" -}}
+{{- $optional := .Preflight | default false -}}
+- name: secrets
+  projected:
+    defaultMode: 0440
+    sources:
+      - secret:
+          optional: {{ $optional }}
+          name: {{ include "rollcall.secretName" . }}
+          items:
+            - key: cluster-secret
+              path: cluster-secret
+            - key: admin-password
+              path: admin-password
+      {{- range $place, $user := .Values.users }}
+      - secret:
+          optional: {{ $optional }}
+          {{- if $user.existingSecret }}
+          name: {{ $user.existingSecret.name }}
+          items:
+            - key: {{ $user.existingSecret.key }}
+              path: user-{{ $place }}
+          {{- else }}
+          name: {{ include "rollcall.secretName" $ }}
+          items:
+            - key: {{ if $.Preflight }}admin-password{{ else }}user-{{ $user.username }}{{ end }}
+              path: user-{{ $place }}
+          {{- end }}
+      {{- end }}
+{{- range .Values.secretFiles }}
+- name: files-{{ . }}
+  secret:
+    optional: {{ $optional }}
+    secretName: {{ . }}
+    defaultMode: 0440
+{{- end }}
+{{- if .Values.tls.enabled }}
+- name: tls
+  secret:
+    optional: {{ $optional }}
+    secretName: {{ include "rollcall.tlsSecret" . }}
+    defaultMode: 0440
+{{- if .Values.tls.clientCaSecretName }}
+- name: client-ca
+  secret:
+    optional: {{ $optional }}
+    secretName: {{ .Values.tls.clientCaSecretName }}
+{{- end }}
+{{- end }}
+{{- if .Values.cluster.tls.enabled }}
+- name: mesh-tls
+  secret:
+    optional: {{ $optional }}
+    secretName: {{ include "rollcall.meshTlsSecret" . }}
+    defaultMode: 0440
+{{- end }}
+{{- end -}}
