@@ -14,7 +14,6 @@ use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Delivered, Versi
 use rollcall_test_cluster::{Cluster, Options, binary};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 const STOPPED_WITHIN: Duration = Duration::from_secs(20);
@@ -162,9 +161,7 @@ fn one_node_after_the_other_gets_another_program_and_nothing_acknowledged_is_los
     std::thread::scope(|scope| {
         let running = load.start(scope);
         for (program, keep_way_back) in rounds {
-            load.earlier_stop.store(before.is_some() && program.is_none(), SeqCst);
             for place in 0..cluster.nodes.len() {
-                // The earlier program does not know the key.
                 cluster.nodes[place].unset_variable(KEEP_WAY_BACK);
                 if *keep_way_back {
                     cluster.nodes[place].set_variable(KEEP_WAY_BACK, "true");

@@ -49,10 +49,6 @@ pub(super) struct Load<'a> {
     answers: AtomicU64,
     refusals: AtomicU64,
     sessions_lost: AtomicU64,
-    /// Nodes of the earlier release stop. Of one that gave sessions away after its lease, messages may be missing: they are
-    /// counted.
-    pub(super) earlier_stop: AtomicBool,
-    missing: AtomicU64,
     last_answer: Mutex<(Instant, Duration)>,
 }
 
@@ -87,11 +83,10 @@ impl Running<'_, '_> {
         self.others.drain(..).for_each(|client| client.join().unwrap());
         let [once, twice] = [0, 1].map(|level| load.acknowledged[level].load(SeqCst));
         format!(
-            "{} right answers, {} refused; {once} messages at QoS 1 and {twice} at QoS 2 acknowledged, {} lost by nodes of the \
-             earlier release, none by others; {} sessions ended with their node; longest time without an answer {:?}",
+            "{} right answers, {} refused; {once} messages at QoS 1 and {twice} at QoS 2 acknowledged, none lost; \
+             {} sessions ended with their node; longest time without an answer {:?}",
             load.answers.load(SeqCst),
             load.refusals.load(SeqCst),
-            load.missing.load(SeqCst),
             load.sessions_lost.load(SeqCst),
             load.longest_silence()
         )
@@ -109,8 +104,6 @@ impl<'a> Load<'a> {
             answers: AtomicU64::new(0),
             refusals: AtomicU64::new(0),
             sessions_lost: AtomicU64::new(0),
-            earlier_stop: AtomicBool::new(false),
-            missing: AtomicU64::new(0),
             last_answer: Mutex::new((Instant::now(), Duration::ZERO)),
         }
     }
@@ -258,13 +251,7 @@ impl<'a> Load<'a> {
                         let level = usize::from(message.topic == topic(1));
                         let number: u64 = String::from_utf8(message.payload).unwrap().parse().unwrap();
                         let most = due[level];
-                        let may_miss = self.earlier_stop.load(SeqCst);
-                        assert!(
-                            number <= most || may_miss,
-                            "listener {home} lost {most} to {number} of {}",
-                            message.topic
-                        );
-                        self.missing.fetch_add(number.saturating_sub(most), SeqCst);
+                        assert!(number <= most, "listener {home} lost {most} to {number} of {}", message.topic);
                         due[level] = most.max(number + 1);
                     }
                     if connection.answer(&packet).is_err() {
