@@ -21,7 +21,7 @@ const SEEDS_APART: u64 = 1_000_000;
 
 /// The parts of a round: a name, and the command with its arguments. What draws by chance draws anew each time; `SEED` stands for
 /// the first of seeds that no round had before.
-const PARTS: [(&str, &[&str]); 14] = [
+const PARTS: [(&str, &[&str]); 15] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "5000", "--first", "SEED"]),
     ("raft", &["raft-simulate", "--seeds", "500", "--first", "SEED"]),
@@ -35,6 +35,7 @@ const PARTS: [(&str, &[&str]); 14] = [
     ("upgrade", &["upgrade"]),
     ("soak", &["soak"]),
     ("storm", &["storm"]),
+    ("kubernetes", &["kubernetes"]),
     ("containers", &["containers"]),
 ];
 

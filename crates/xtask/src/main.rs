@@ -1,6 +1,6 @@
 //! The workspace's own tool: `cargo xtask verify` proves a change and never writes; `cargo xtask fix` repairs what can
 //! be repaired by rote; `cargo xtask ci` is what `.ci/run` calls; `cargo xtask cluster` runs the process clusters,
-//! `cargo xtask chaos` the same under faults, `cargo xtask upgrade` with the program of an earlier release; `cargo xtask chart` and `cargo xtask containers` what is deployed;
+//! `cargo xtask chaos` the same under faults, `cargo xtask upgrade` with the program of an earlier release; `cargo xtask chart`, `kubernetes` and `containers` what is deployed;
 //! `cargo xtask console` the console in a browser, and `cargo xtask openapi` a node what its management API says of itself;
 //! `cargo xtask suites` runs MQTT suites of others; `cargo xtask simulate` and `cargo xtask raft-simulate` run many seeds of
 //! the simulated rules and of the simulated raft crate; `cargo xtask properties` draws new cases for the property tests, and
@@ -148,6 +148,13 @@ enum Command {
     /// Check the Helm chart with Helm's engine, and run what it renders in network namespaces: 3, 5 and 3 nodes, all restarted
     /// at once. The second part needs root, `ip`, `dnsmasq` and `curl`; `.ci/run` installs them.
     Chart,
+    /// Install, scale, break and upgrade the chart on a real Kubernetes of three machines, all on this one. Needs root, Go and
+    /// Debian; the first run builds Kubernetes.
+    Kubernetes {
+        /// The release to upgrade from, as for `upgrade`.
+        #[arg(long, value_name = "REVISION")]
+        from: Option<String>,
+    },
     /// Ask a real node everything that its management API says of itself, with made-up arguments.
     Openapi,
     /// Build the image and run the compose cluster on an engine of its own, with containers killed and cut off. Needs root and
@@ -210,13 +217,8 @@ fn main() -> ExitCode {
         Command::Fuzz { target, seconds, seed } => (plan::fuzz(target.as_deref(), seconds, seed), false),
         Command::Suites { paho, mosquitto } => (plan::suites(&paho, &mosquitto), false),
         Command::Cluster { scenario } => (plan::cluster(scenario.as_deref()), false),
-        Command::Upgrade { from } => match earlier::program(from.as_deref()) {
-            Ok(before) => (plan::upgrade(&before), false),
-            Err(sentence) => {
-                eprintln!("xtask: {sentence}");
-                return ExitCode::FAILURE;
-            }
-        },
+        Command::Upgrade { from } => return from_earlier(from.as_deref(), plan::upgrade),
+        Command::Kubernetes { from } => return from_earlier(from.as_deref(), plan::kubernetes),
         Command::Soak { minutes, rate } => (plan::soak(minutes, rate), false),
         Command::Storm { clients, events } => (plan::storm(clients, events), false),
         Command::Watched { seconds, timings, program } => return watched(seconds, timings, &program),
@@ -246,6 +248,12 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     if done { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Runs a plan that wants the program of an earlier release.
+fn from_earlier(revision: Option<&str>, plan: fn(&std::path::Path) -> Vec<Step>) -> ExitCode {
+    let program = earlier::program(revision).inspect_err(|sentence| eprintln!("xtask: {sentence}"));
+    if program.is_ok_and(|program| step::run_all(&plan(&program))) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn watched(seconds: u64, timings: bool, line: &[std::ffi::OsString]) -> ExitCode {

@@ -34,6 +34,12 @@ fn build() -> Step {
     step("build", &["build", "--workspace", "--bins", "--tests"], "mend what the compiler names")
 }
 
+/// The programs, with one of the tests, so that the libraries have the features that the others ask for.
+fn programs() -> Step {
+    let programs = ["build", "--workspace", "--bins", "--test", "histories"];
+    step("programs", &programs, "mend what the compiler, clippy or rustdoc names")
+}
+
 /// The proof. Quick steps first; the tests last. `cargo test --workspace --tests` holds the unit tests, the transcripts
 /// (compared, not rewritten), the architecture and the process clusters.
 pub(crate) fn verify() -> Vec<Step> {
@@ -86,9 +92,7 @@ pub(crate) fn ci() -> Vec<Step> {
     let mut steps = verify();
     let tests = steps.pop();
     let build = steps.pop();
-    // With one of the tests, so that the libraries have the features that the others ask for.
-    let programs = ["build", "--workspace", "--bins", "--test", "histories"];
-    steps.push(step("programs", &programs, "mend what the compiler, clippy or rustdoc names"));
+    steps.push(programs());
     steps.extend(build.map(|build| Step { gives_way: true, ..build }));
     // The same choices each time: other ones are for campaigns.
     let chaos = chaos_program("chaos", vec!["--short".to_owned(), "--seed=1".to_owned()]);
@@ -264,6 +268,14 @@ pub(crate) fn chart() -> Vec<Step> {
     steps.retain(|step| matches!(step.name, "chart" | "build"));
     steps.push(chart_drill());
     steps
+}
+
+/// The chart on a real Kubernetes. The sources of the earlier release lie beside its program.
+pub(crate) fn kubernetes(before: &Path) -> Vec<Step> {
+    let (program, sources) = (before.display().to_string(), before.with_file_name("sources").display().to_string());
+    let drill = step("kubernetes", &["target/debug/rollcall", &program, &sources], "read target/kubernetes/log/");
+    // The script bounds the drill, and not the build before it.
+    vec![programs(), Step { program: Some(Program::Script("tests/kubernetes/run")), ..drill }]
 }
 
 /// The compose cluster, with the program that is built here or one that the container compiles.
