@@ -79,7 +79,7 @@ class Takes(unittest.TestCase):
 
 
 class Values(unittest.TestCase):
-    """B-148: values have a schema, and wrong ones are refused with a sentence."""
+    """Values have a schema, and wrong ones are refused with a sentence."""
 
     def refused(self, values, sentence, upgrade=False):
         with self.assertRaises(HelmError) as caught:
@@ -207,7 +207,7 @@ class Pods(unittest.TestCase):
     """What a node's pod is."""
 
     def test_pods_start_side_by_side_and_find_each_other_before_they_are_ready(self):
-        # B-145: restarted together, none waits for another one; B-143: members are names, not addresses.
+        # Restarted together, none waits for another one; members are names, not addresses.
         rendered = Rendered()
         stateful_set = rendered.one("StatefulSet")
         self.assertEqual(stateful_set["spec"]["podManagementPolicy"], "Parallel")
@@ -224,7 +224,7 @@ class Pods(unittest.TestCase):
         self.assertEqual(environment["ROLLCALL_CLUSTER__SEEDS"].split(","), seeds)
 
     def test_scaling_restarts_nobody_and_founds_nothing(self):
-        # B-146: who founds is said once, at the installation, and does not follow the number of replicas.
+        # Who founds is said once, at the installation, and does not follow the number of replicas.
         three, five, two = Rendered(), Rendered(values_in("five")), Rendered({"replicas": 2}, upgrade=True)
         for other in (five, two):
             self.assertEqual(three.one("StatefulSet")["spec"]["template"], other.one("StatefulSet")["spec"]["template"])
@@ -238,7 +238,7 @@ class Pods(unittest.TestCase):
         self.assertEqual(node["readinessProbe"]["httpGet"]["path"], "/readyz")
 
     def test_a_pod_that_stops_is_taken_out_of_the_services_and_then_drains(self):
-        # B-155, B-151: stopping drains; it never leaves and never deletes.
+        # Stopping drains; it never leaves and never deletes.
         pod, node = Rendered().pod(), Rendered().node()
         delay = int(node["lifecycle"]["preStop"]["exec"]["command"][1])
         self.assertEqual(node["lifecycle"]["preStop"]["exec"]["command"][0], "sleep")
@@ -368,7 +368,7 @@ class Doors(unittest.TestCase):
 
 
 class Leaving(unittest.TestCase):
-    """B-151, B-152: shrinking is a step of its own, before anything is changed, with a check."""
+    """Shrinking is a step of its own, before anything is changed, with a check."""
 
     def test_the_job_runs_before_every_upgrade_and_rollback_and_knows_how_many_stay(self):
         job = Rendered({"replicas": 3}, upgrade=True).job("leave")
@@ -393,7 +393,7 @@ class Leaving(unittest.TestCase):
             self.assertEqual(Rendered(values).all("HorizontalPodAutoscaler"), [])
 
     def test_the_notes_warn_of_what_survives_nothing(self):
-        # B-154: two nodes survive no failure.
+        # Two nodes survive no failure.
         self.assertIn("WARNING: 2 nodes survive no failure", Rendered({"replicas": 2}, upgrade=True).notes)
         self.assertNotIn("WARNING", Rendered().notes)
         self.assertIn("kubectl scale", Rendered().notes)
@@ -422,7 +422,7 @@ class Preflight(unittest.TestCase):
 
 
 class Checking(unittest.TestCase):
-    """B-148: `helm test` connects, publishes and asks on every pod."""
+    """`helm test` connects, publishes and asks on every pod."""
 
     def test_every_pod_is_checked(self):
         for name, values in (("default", {}), ("five", values_in("five"))):

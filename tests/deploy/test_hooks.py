@@ -75,7 +75,7 @@ def shrink(replicas=3, **answers):
 
 
 class Leaving(unittest.TestCase):
-    """B-151: shrinking is a step with a check, and a check that knows nothing lets nobody shrink."""
+    """Shrinking is a step with a check, and a check that knows nothing lets nobody shrink."""
 
     def test_members_leave_one_after_the_other_the_highest_first(self):
         lists = [table(**dict(list(FIVE.items())[:members])) for members in (5, 5, 4, 4, 3)]
@@ -140,7 +140,7 @@ class Leaving(unittest.TestCase):
 
 
 class Checking(unittest.TestCase):
-    """B-148: what `helm test` says."""
+    """What `helm test` says."""
 
     def test_a_password_that_was_changed_is_told_and_not_taken_for_nodes_that_do_not_answer(self):
         run = Run(Rendered().one("Pod")["spec"]["containers"][0], nodes=[(1, REFUSED)])

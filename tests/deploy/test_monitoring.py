@@ -122,7 +122,7 @@ class Names(unittest.TestCase):
             self.assertEqual(len(complaints_about(expression, known)), 1, expression)
 
     def test_the_alarms_that_users_are_promised_are_there(self):
-        # B-005: an alarm where sockets and records disagree for long.
+        # An alarm where sockets and records disagree for long.
         alerts = {place.removeprefix("alert "): text for place, text in expressions() if place.startswith("alert ")}
         self.assertIn("rollcall_presence_mismatch > 0", alerts["RollcallPresenceMismatch"])
         for group in yaml.safe_load(ALERTS.read_text())["groups"]:

@@ -201,7 +201,7 @@ impl Broker {
         self.sockets.pending()
     }
 
-    /// Waits until at most `most` sockets wait for CONNACK: the listeners' back-pressure (B-129). Sockets whose client
+    /// Waits until at most `most` sockets wait for CONNACK: the listeners' back-pressure. Sockets whose client
     /// says nothing are asked to go.
     pub async fn pending_at_most(&self, most: usize) {
         self.sockets.pending_at_most(most, || self.lease().now()).await;

@@ -38,7 +38,7 @@ const LIGHT: QueueLimits = QueueLimits { messages: 64, bytes: 64 * 1024 };
 pub(crate) struct ClientSession {
     pub(crate) number: u64,
     pub(crate) client_id: ClientId,
-    /// Whose it is: another account never gets it (B-158).
+    /// Whose it is: another account never gets it.
     pub(crate) username: Arc<str>,
     /// Locked while the session goes from its connection to the store or back, so that it is in one of the two.
     pub(crate) place: Mutex<()>,
@@ -178,7 +178,7 @@ impl ClientSession {
         true
     }
 
-    /// The epoch it was last served under, when it may be resumed: it does not end with its connection (B-051), and this
+    /// The epoch it was last served under, when it may be resumed: it does not end with its connection, and this
     /// node was not counted out since.
     pub(crate) fn resumable(&self, serving: Option<Incarnation>, now: BootTime) -> Option<Epoch> {
         let inner = self.inner.lock();

@@ -82,7 +82,7 @@ impl Broker {
             return Err(ConnectRefusal::ShuttingDown);
         }
         let incarnation = self.lease.serving().ok_or(ConnectRefusal::NotServing)?;
-        // Rate before credentials: a storm must not cost a hash each (B-127). An address that failed too often costs none, and
+        // Rate before credentials: a storm must not cost a hash each. An address that failed too often costs none, and
         // must not use up the rate of the others: of it only those are charged that come in all the same.
         let is_charged = proved.is_some();
         let name = name_tried(request.username.as_deref(), request.client_id.as_str());

@@ -1,4 +1,4 @@
-//! Damping of clients that connect again and again (B-069, B-130): so many connects, or takeovers, of one id a minute.
+//! Damping of clients that connect again and again: so many connects, or takeovers, of one id a minute.
 
 use parking_lot::Mutex;
 use rollcall_types::{BootTime, ClientId};

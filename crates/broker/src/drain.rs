@@ -41,7 +41,7 @@ impl Broker {
     }
 
     /// Refuses new CONNECTs, closes all connections in waves, waits until no socket is open, every release is applied and the
-    /// clients have fetched their sessions, at most `budget`. The waves spread the clients' return over time (B-131). `order`
+    /// clients have fetched their sessions, at most `budget`. The waves spread the clients' return over time. `order`
     /// is [`Order::Shutdown`] for a stop (MQTT 5: DISCONNECT 0x8B), [`Order::Drained`] for a while (0x9C) and [`Order::Moved`]
     /// for good (0x9D); `elsewhere` goes with it as Server Reference.
     pub async fn drain(&self, budget: Duration, order: Order, elsewhere: Option<Arc<str>>) -> DrainReport {

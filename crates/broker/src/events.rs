@@ -105,7 +105,7 @@ impl Broker {
         });
     }
 
-    /// A session ended and took so many subscriptions along (B-048). Never waits.
+    /// A session ended and took so many subscriptions along. Never waits.
     pub(crate) fn subscriptions_ended(&self, session: &ClientSession, subscriptions: usize) {
         if subscriptions == 0 {
             return;

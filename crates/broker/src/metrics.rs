@@ -1,6 +1,6 @@
 //! The metrics of the broker: names, meanings, and handles fetched once.
 //!
-//! Three different counts (B-010): `rollcall_connections` are open sockets, with or without CONNACK;
+//! Three different counts: `rollcall_connections` are open sockets, with or without CONNACK;
 //! `rollcall_connections_pending` those of them before CONNACK; `rollcall_sessions_online` claims held by a connection.
 
 use metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};

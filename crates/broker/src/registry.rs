@@ -72,7 +72,7 @@ impl Registry {
         &self.shards[hash]
     }
 
-    /// Client ids whose slot holds a connection (B-011: always the number of those slots).
+    /// Client ids whose slot holds a connection (always the number of those slots).
     pub(crate) fn online(&self) -> usize {
         self.online.load(Ordering::SeqCst)
     }
@@ -149,7 +149,7 @@ impl Registry {
         Ok(slot.connection.replace(connection.clone()))
     }
 
-    /// Takes the connection out of its slot, unless a later one is there (B-078, B-083, B-089).
+    /// Takes the connection out of its slot, unless a later one is there.
     pub(crate) fn leave(&self, connection: &Arc<Connection>) {
         let mut shard = self.shard(&connection.client_id).lock();
         let Some(slot) = shard.get_mut(&connection.client_id) else { return };
@@ -185,7 +185,7 @@ impl Registry {
         }
     }
 
-    /// The claim of this epoch is over, and with it any earlier one that a connection here may still hold (B-067: no later one).
+    /// The claim of this epoch is over, and with it any earlier one that a connection here may still hold (no later one).
     pub(crate) fn claim_ended(&self, client_id: &ClientId, epoch: Epoch) -> Ended {
         let mut shard = self.shard(client_id).lock();
         let Some(slot) = shard.get_mut(client_id) else { return Ended::Unknown };

@@ -86,7 +86,7 @@ impl Sockets {
     }
 
     /// Waits until at most `most` sockets wait for CONNACK. Those that wait for their client are asked to go; those
-    /// that wait for this node are not (B-129).
+    /// that wait for this node are not.
     pub(crate) async fn pending_at_most(&self, most: usize, now: impl Fn() -> BootTime) {
         loop {
             let fewer = self.fewer.notified();

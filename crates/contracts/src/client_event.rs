@@ -65,7 +65,7 @@ impl<'a> ClientEvent<'a> {
     }
 
     /// Whether the client is online once the log entry of the event is applied: also after the end of a connection that
-    /// a newer one displaced, which begins with the next entry of the same place in the log (B-046).
+    /// a newer one displaced, which begins with the next entry of the same place in the log.
     fn leaves_online(&self) -> bool {
         matches!(self.ended, None | Some(DisconnectReason::Takeovered | DisconnectReason::Discarded))
     }

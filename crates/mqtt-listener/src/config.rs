@@ -21,7 +21,7 @@ pub struct ListenerConfig {
     pub proxy_protocol: bool,
     /// Threads that serve connections, at least 1.
     pub workers: usize,
-    /// Sockets before CONNACK, beyond which no further socket is accepted until some are through (B-129) or, where
+    /// Sockets before CONNACK, beyond which no further socket is accepted until some are through or, where
     /// nothing comes from the client, gone.
     pub pending_max: usize,
     /// Connections that wait in the kernel to be accepted.

@@ -75,7 +75,7 @@ impl Engine {
 
     /// The client has said that it leaves, and nothing passes over its socket any more. Whoever sees the close may connect
     /// anywhere at once, and that claim must find this one ended, or it would publish the will as that of a displaced
-    /// connection (MQTT-3.14.4-3). Why not always so: `docs/decisions/0019-a-client-that-leaves-is-released-before-its-close.md`.
+    /// connection (MQTT-3.14.4-3). Why not always so: `docs/concepts/messages.md`.
     async fn release_first(&mut self, held: HeldClaim, reason: DisconnectReason) {
         self.closing.forget_earlier();
         let has_lease = held.connection().has_lease();

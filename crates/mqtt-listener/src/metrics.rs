@@ -16,7 +16,7 @@ pub fn describe_metrics() {
 /// Why a socket ended before CONNACK.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unanswered {
-    /// No CONNECT in time (B-123).
+    /// No CONNECT in time.
     ConnectTimeout,
     /// No CONNECT when others needed the room.
     CrowdedOut,

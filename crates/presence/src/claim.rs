@@ -13,7 +13,7 @@ use rollcall_types::{ClientId, DisconnectReason, Epoch, OperationNumber, Owner};
 enum Guarded {
     /// Its connection alone: the rule of format versions 1 and 2.
     Connection,
-    /// Its session as well, which another account would discard, with the will that waits (B-158).
+    /// Its session as well, which another account would discard, with the will that waits.
     Session,
 }
 
@@ -24,7 +24,7 @@ impl PartitionState {
             Operation::Claim(details) => self.claim(owner, number, *details, Guarded::Connection),
             Operation::GuardedClaim(details) => self.claim(owner, number, *details, Guarded::Session),
             Operation::Release { client_id, epoch, reason } => {
-                // Only the owner releases: nobody else can know that its connection ended (B-067).
+                // Only the owner releases: nobody else can know that its connection ended.
                 self.end_current(&client_id, reason, |record| record.owner == owner && record.epoch == epoch)
             }
             Operation::Kick { client_id, epoch } => {

@@ -19,7 +19,7 @@ pub(crate) enum Successor {
     /// Nothing: the client is gone for now.
     None,
     /// Nothing, and a whole node's clients are gone with it. Their wills become due one after the other, in steps, so
-    /// that the feed of bounded length is not flooded with wills that nobody could read in time (B-057).
+    /// that the feed of bounded length is not flooded with wills that nobody could read in time.
     NoneAfterNodeLoss,
     /// A newer connection of the same client id (MQTT 5.0, 3.1.4.5 and the comment in 3.1.3.2.2).
     Connection {
@@ -68,7 +68,7 @@ impl Endings<'_> {
         match successor {
             // The new connection goes on with the session before the will's time: nothing is sent (MQTT-3.1.3-9).
             Successor::Connection { clean_start: false } if wait_ms > 0 => {}
-            // The session ends here, by clean start, or because it never outlives its connection (B-051).
+            // The session ends here, by clean start, or because it never outlives its connection.
             Successor::Connection { .. } => self.fire(client_id, record, will),
             Successor::None if wait_ms == 0 => self.fire(client_id, record, will),
             Successor::None | Successor::NoneAfterNodeLoss => {

@@ -1,5 +1,5 @@
 //! Forgetting records that nothing needs any more, a page at a time: each step goes on where the last one stopped, and
-//! a pass that reached the end starts again from the beginning (B-012).
+//! a pass that reached the end starts again from the beginning.
 
 use crate::{PartitionState, Record};
 use rollcall_types::{ClientId, ClusterTime};

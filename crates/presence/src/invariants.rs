@@ -124,7 +124,7 @@ pub fn fenced_owner_is_never_online(state: &PartitionState) -> Result<(), Violat
     holds(NAME, kept.is_none(), || format!("numbers of {kept:?} are kept, which is fenced"))
 }
 
-/// The counter of online clients equals the number of online records (B-011).
+/// The counter of online clients equals the number of online records.
 ///
 /// # Errors
 /// When it does not hold.

@@ -11,7 +11,7 @@ pub struct StoreConfig {
     /// that are not durable yet are always in memory, on top of this if need be; they are bounded by the queue.
     pub group_cache_bytes: usize,
     /// How long the witness may stay unsynced after it was written. Zero: it is synced before anything is
-    /// acknowledged, at the price of a second `fdatasync` for each group commit (`docs/decisions/0003-storage-witness.md`).
+    /// acknowledged, at the price of a second `fdatasync` for each group commit (`docs/decisions/0006-sled-with-a-sync-of-our-own.md`).
     pub witness_sync: Duration,
 }
 

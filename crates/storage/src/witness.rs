@@ -6,7 +6,7 @@
 //!
 //! Two slots in a file of fixed size. A slot that is known to be synced is not overwritten before the other one is
 //! synced too, so a torn write leaves an older but true statement. The witness is written after the database's sync, so
-//! it never claims too much. `docs/decisions/0003-storage-witness.md` says why it is synced on its own time.
+//! it never claims too much. `docs/decisions/0006-sled-with-a-sync-of-our-own.md` says why it is synced on its own time.
 
 use crate::{
     atomic_file,

@@ -106,7 +106,7 @@ pub(crate) fn ci() -> Vec<Step> {
 }
 
 /// The tests that write pages instead of comparing them, in the crates whose facts the pages tell.
-const GENERATED_PAGES: [&str; 19] = [
+const GENERATED_PAGES: [&str; 18] = [
     "test",
     "--workspace",
     "--lib",
@@ -122,7 +122,6 @@ const GENERATED_PAGES: [&str; 19] = [
     "config::tests::reference",
     "the_page_about_the_program",
     "the_page_about_conformance",
-    "every_case_that_a_test_carries",
     "every_metric_that_the_code_counts",
     "the_generated_code",
     "--quiet",

@@ -1,5 +1,5 @@
 //! Holds the workspace against its own rules: layers, sealed libraries, file sizes, module heads, bans, pages that name
-//! or show files, and the list of cases with the tests that cover them.
+//! or show files.
 //!
 //! Every check is a plain function from facts to a list of sentences, one for each breach, so that it can be tried with
 //! wrong facts; `tests/` runs them on the real workspace. What does not belong here: anything that needs a compiler or a
@@ -8,7 +8,6 @@
 #![forbid(unsafe_code)]
 
 pub mod bans;
-pub mod cases;
 pub mod examples;
 pub mod layers;
 pub mod machine_names;

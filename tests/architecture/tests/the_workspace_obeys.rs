@@ -6,7 +6,7 @@
 use rollcall_test_architecture::layers::LayerTable;
 use rollcall_test_architecture::sources::SourceFile;
 use rollcall_test_architecture::workspace::{self, from_root, root};
-use rollcall_test_architecture::{Breaches, bans, cases, examples, machine_names, metric_names, pages, sources};
+use rollcall_test_architecture::{Breaches, bans, examples, machine_names, metric_names, pages, sources};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -162,15 +162,4 @@ fn every_metric_that_the_code_counts_stands_in_its_page_with_a_meaning() {
         std::fs::write(&path, metric_names::rendered(&page, &metrics)).unwrap();
     }
     assert_none(metric_names::breaches(&workspace::read(&path).unwrap(), &metrics));
-}
-
-#[test]
-fn every_case_that_a_test_carries_stands_in_the_table_with_its_files() {
-    let cases = cases::files_by_case(&sources_under(&["crates", "tests"], &["rs", "txt", "py"]));
-    let path = root().join(cases::PAGE);
-    let page = workspace::read(&path).unwrap();
-    if std::env::var_os("ROLLCALL_TEST_REWRITE").is_some_and(|value| value == "1") {
-        std::fs::write(&path, cases::rendered(&page, &cases)).unwrap();
-    }
-    assert_none(cases::breaches(&workspace::read(&path).unwrap(), &cases));
 }

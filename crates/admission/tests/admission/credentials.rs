@@ -15,7 +15,6 @@ async fn basic(admission: &Admission, header: &str) -> Result<Arc<Account>, Auth
     admission.authenticate_basic(Some(header.as_bytes()), HERE).await
 }
 
-// B-159
 #[tokio::test]
 async fn basic_credentials_are_right_wrong_absent_or_unknown() {
     let (_, admission) = admission(AdmissionConfig::default());
@@ -130,7 +129,6 @@ async fn an_unknown_user_costs_the_same_hash_as_a_wrong_password() {
     assert_eq!(admission.remembered_credentials(), 0, "what was wrong is not remembered");
 }
 
-// B-159, B-160, B-161
 #[tokio::test]
 async fn a_change_of_the_user_voids_what_was_verified() {
     let (users, admission) = admission(AdmissionConfig::default());

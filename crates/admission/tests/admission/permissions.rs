@@ -91,7 +91,6 @@ fn in_the_conformance_profile_policies_do_not_apply() {
     assert!(!admission.may(&nobody, &Asked::publish("x", "$events/client_connected", HERE)));
 }
 
-// B-158
 #[test]
 fn a_client_id_belongs_to_its_account_unless_switched_off() {
     assert!(admission(AdmissionConfig::default()).1.bind_account());

@@ -235,7 +235,7 @@ async fn connects_under_way_are_bounded_in_all() {
 
 #[tokio::test]
 async fn a_client_that_goes_away_while_its_claim_waits_gives_up_the_claim_and_the_turn() {
-    // B-083: CONNECT handled for a closed socket.
+    // CONNECT handled for a closed socket.
     let world = World::default();
     world.store.hold();
     let mut first = world.connecting("a");

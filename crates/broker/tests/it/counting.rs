@@ -1,4 +1,4 @@
-//! B-010, B-011: counts that are right after any sequence of events.
+//! Counts that are right after any sequence of events.
 
 use crate::world::World;
 use proptest::{collection::vec, prelude::*};

@@ -81,7 +81,7 @@ async fn a_group_gets_each_event_once_and_all_of_a_client_at_one_member() {
     assert!(of_client.values().all(|by| by.len() == 3 && by.iter().all(|one| *one == by[0])), "{of_client:?}");
 }
 
-/// B-041: at QoS 0, too.
+/// At QoS 0, too.
 #[tokio::test]
 async fn who_tells_events_waits_for_a_subscriber_before_its_queue_is_full() {
     let world = World::new(BrokerConfig { client_queue_messages: 10, ..BrokerConfig::default() });
@@ -101,7 +101,7 @@ async fn who_tells_events_waits_for_a_subscriber_before_its_queue_is_full() {
     assert!(told >= 15, "{told}");
 }
 
-/// B-041: nothing under that root is ever retained, so a subscription that is still being made holds no event back, and
+/// Nothing under that root is ever retained, so a subscription that is still being made holds no event back, and
 /// none is lost however long that takes.
 #[tokio::test]
 async fn events_do_not_wait_for_what_is_retained() {
@@ -150,7 +150,7 @@ async fn what_a_client_subscribes_to_is_told_in_order() {
     telling.shutdown().await;
 }
 
-/// B-048: one event for all its subscriptions, and none for a session without any.
+/// One event for all its subscriptions, and none for a session without any.
 #[tokio::test]
 async fn the_end_of_a_session_is_told_once_with_the_number_of_its_subscriptions() {
     let world = World::new(BrokerConfig { node_name: "n1".to_owned(), ..BrokerConfig::default() });
@@ -177,7 +177,7 @@ async fn the_end_of_a_session_is_told_once_with_the_number_of_its_subscriptions(
     telling.shutdown().await;
 }
 
-/// B-041: a client that stands still for a moment, as on a busy machine, misses nothing: events have more patience than an
+/// A client that stands still for a moment, as on a busy machine, misses nothing: events have more patience than an
 /// acknowledgement, and no endless one.
 #[tokio::test]
 async fn events_wait_on_for_a_subscriber_that_stands_still_for_a_moment() {

@@ -1,4 +1,4 @@
-//! B-062 to B-095: one owner per client id, and nobody's end touches another's connection.
+//! One owner per client id, and nobody's end touches another's connection.
 
 use crate::world::{World, id, next, poll};
 use rollcall_broker::ToConnection;
@@ -14,7 +14,7 @@ async fn b_062_b_081_the_old_connection_is_told_at_once_and_the_new_one_serves()
     assert_eq!(next(old.connection()), Some(ToConnection::End(Order::Takeover)));
     assert!(!old.connection().may_send() && old.connection().has_lease(), "only the farewell is left");
     assert!(new.connection().may_send());
-    assert_eq!(next(new.connection()), None, "B-067: it is not told to step down by itself");
+    assert_eq!(next(new.connection()), None, "it is not told to step down by itself");
     assert_eq!(world.broker.sessions_online(), 1);
 }
 

@@ -63,7 +63,7 @@ fn told(decision: Formation) -> String {
     }
 }
 
-// B-146: two clusters are never formed out of one set of nodes.
+// Two clusters are never formed out of one set of nodes.
 #[test]
 fn an_empty_node_founds_joins_or_waits() {
     let text = include_str!("../transcripts/formation.txt");

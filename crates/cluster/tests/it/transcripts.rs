@@ -193,7 +193,7 @@ fn a_cluster_is_formed_once() {
     run("founding.txt");
 }
 
-// B-092, B-150: a restart frees everything at once; it is neither a leave nor a new member.
+// A restart frees everything at once; it is neither a leave nor a new member.
 #[test]
 fn incarnations_are_handed_out_and_retired() {
     run("incarnations.txt");

@@ -20,7 +20,6 @@ fn answers(running: &Running, answers: &[(&str, Result<StatusAnswer, StatusError
     }
 }
 
-// B-136
 #[test]
 fn a_batch_is_answered_in_the_order_asked_with_its_doubles() {
     let running = start();

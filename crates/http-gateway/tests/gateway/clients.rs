@@ -25,7 +25,6 @@ fn parsed(body: &str) -> serde_json::Value {
     serde_json::from_str(body).unwrap()
 }
 
-// B-134, B-137, B-138
 #[test]
 fn a_page_goes_on_where_the_one_before_ended_and_the_last_has_no_cursor() {
     let running = start();
@@ -50,7 +49,6 @@ fn a_page_goes_on_where_the_one_before_ended_and_the_last_has_no_cursor() {
     assert_eq!(asked(&running), [ClientsQuestion { limit: 1000, from, ..ClientsQuestion::default() }]);
 }
 
-// B-024
 #[test]
 fn filters_are_handed_on_and_a_limit_is_always_there() {
     let running = start();

@@ -135,7 +135,6 @@ fn a_head_with_too_many_bytes_is_refused() {
     assert_eq!(connection.answer().status(), 431);
 }
 
-// B-155
 #[test]
 fn stopping_lets_a_request_in_progress_end_and_closes_idle_connections() {
     let running = start();

@@ -169,7 +169,6 @@ fn a_body_in_chunks_is_a_payload_too() {
     assert_eq!(published(&running)[0].2.payload, b"abcde");
 }
 
-// B-159
 #[test]
 fn who_may_not_is_refused_before_the_body_is_looked_at() {
     let running = start();

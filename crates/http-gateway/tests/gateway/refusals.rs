@@ -5,7 +5,6 @@ use rollcall_contracts::{AuthError, ConnectPermission, QueryRefusal, StatusError
 
 const PATH: &str = "/client-id/VIN0000001/status";
 
-// B-159, B-161
 #[test]
 fn nothing_is_told_without_the_right_credentials() {
     let running = start();
@@ -67,7 +66,6 @@ fn too_many_wrong_passwords_are_another_429() {
     assert_eq!(answer.header("www-authenticate"), None);
 }
 
-// B-105, B-106
 #[test]
 fn what_cannot_be_known_now_is_503_and_never_false() {
     let running = start();

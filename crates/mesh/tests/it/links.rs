@@ -55,7 +55,7 @@ async fn a_link_that_passes_nothing_is_noticed() {
     assert!(first.echo(2, "x").await.is_ok());
 }
 
-/// B-143: members are ids; an address is a name that is resolved at each dial.
+/// Members are ids; an address is a name that is resolved at each dial.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_restarts_elsewhere_is_found_by_resolving_its_name_anew() {
     let book = Arc::new(Book::default());

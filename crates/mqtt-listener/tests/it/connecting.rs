@@ -141,7 +141,6 @@ async fn each_refusal_is_told_in_the_code_of_its_version_and_the_connection_clos
 
 #[tokio::test]
 async fn a_client_that_goes_away_while_its_claim_waits_holds_nothing() {
-    // B-083
     let world = World::new().await;
     world.store.hold();
     let mut raw = world.open().await;

@@ -1,4 +1,4 @@
-//! B-007, B-020, B-120, B-122, B-123: deadlines on real sockets, to one second.
+//! Deadlines on real sockets, to one second.
 
 use crate::{
     raw::{PINGREQ, PINGRESP, Raw, packet, publish_v3, publish_v5, subscribe_v3, subscribe_v5, text, v5, v311},

@@ -143,7 +143,6 @@ fn a_feed_out_of_step_with_the_log_is_noticed() {
 
 #[test]
 fn a_wrong_count_of_online_clients_is_noticed() {
-    // B-011.
     assert_eq!(broken(|state| state.online += 1), "counts_agree");
 }
 

@@ -9,7 +9,7 @@ const CLIENTS_PER_ENTRY: u64 = 10_000;
 const PAGE: u32 = 50_000;
 const KEEP_MS: u64 = 1000;
 
-/// B-002, B-012: one log entry ends a million claims, and a million records are forgotten in pages.
+/// One log entry ends a million claims, and a million records are forgotten in pages.
 #[test]
 fn a_million_clients_of_a_dead_node_go_offline_with_one_entry_and_are_forgotten_in_pages() {
     let mut world = World::new(1000);

@@ -236,7 +236,6 @@ fn a_full_page_looks_at_no_more_clients_than_it_holds() {
     assert_eq!((page.clients.len(), page.next), (10, None));
 }
 
-/// B-132, for the part of it that grows with the number of clients.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "how long it takes is what is asked")]
 fn a_page_of_a_thousand_at_a_million_clients_is_there_in_less_than_50_ms() {

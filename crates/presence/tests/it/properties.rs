@@ -187,7 +187,7 @@ fn config() -> Config {
     Config { cases: CASES, source_file: Some(file!()), ..Config::default() }
 }
 
-/// B-011, B-062: any sequence leaves state and counters as the naive model has them.
+/// Any sequence leaves state and counters as the naive model has them.
 #[test]
 fn any_sequence_of_commands_does_what_the_naive_model_does() {
     let seen = RefCell::new(BTreeSet::new());

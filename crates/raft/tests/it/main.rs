@@ -42,7 +42,6 @@ async fn a_claim_on_one_node_shows_on_every_node_and_so_does_its_release() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_claim_elsewhere_displaces_and_an_old_release_changes_nothing() {
-    // B-062, B-083, B-089.
     let cluster = Cluster::start(3, 2, 3).await;
     cluster.serve();
     let first = cluster.node(1).replication.presence().claim(claim("twice")).await.unwrap();
@@ -94,7 +93,7 @@ async fn the_survivors_answer_when_a_leader_is_gone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_there_is_no_answer_and_no_claim() {
-    // B-105, B-106: a refusal within the deadline, never a guess.
+    // A refusal within the deadline, never a guess.
     let cluster = Cluster::start(3, 1, 3).await;
     cluster.serve();
     cluster.node(1).replication.presence().claim(claim("kept")).await.unwrap();
@@ -148,7 +147,7 @@ fn will(bytes: usize) -> Will {
     Will { message, delay_s: 0 }
 }
 
-/// B-157: entries are bounded by bytes, not only by count; otherwise the mesh or the store would refuse one for ever.
+/// Entries are bounded by bytes, not only by count; otherwise the mesh or the store would refuse one for ever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_large_wills_is_spread_over_entries_that_every_part_can_carry() {
     const CLIENTS: usize = 100;

@@ -1,4 +1,4 @@
-//! B-056: every way a connection ends leaves by one door, with its reason, its farewell and its will.
+//! Every way a connection ends leaves by one door, with its reason, its farewell and its will.
 
 use crate::steps::{at, connect, ended, fresh, open, open_with, packet, publish};
 use rollcall_session::{

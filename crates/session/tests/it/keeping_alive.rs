@@ -1,4 +1,4 @@
-//! B-007, B-020, B-120, B-122: one and a half times the keep-alive, on the boot clock.
+//! One and a half times the keep-alive, on the boot clock.
 
 use crate::steps::{at, connect, ended, open_with};
 use rollcall_session::{Connect, Effect, Event, Limits, Outgoing, Packet};
@@ -12,7 +12,7 @@ fn b_007_a_silent_client_ends_at_one_and_a_half_times_its_keep_alive() {
         assert_eq!(connection.handle(Event::Tick, at(7499)), vec![]);
         let ending = ended(&connection.handle(Event::Tick, at(7500)));
         assert_eq!(ending.reason, DisconnectReason::KeepaliveTimeout);
-        assert!(ending.owes_will, "B-122");
+        assert!(ending.owes_will);
     }
 }
 

@@ -10,7 +10,7 @@ const ALL: [usize; 3] = [0, 1, 2];
 const AT_ONCE: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_secs(5);
 
-/// B-016, B-023, B-025: any node answers for the whole cluster, and alike.
+/// Any node answers for the whole cluster, and alike.
 #[test]
 fn every_version_connects_over_tcp_and_websocket_and_is_online_on_every_node() {
     let cluster = Cluster::beside_others();
@@ -142,7 +142,7 @@ fn a_second_connect_ends_the_connection() {
     }
 }
 
-/// B-123: a TCP connection that never sends CONNECT is closed in time.
+/// A TCP connection that never sends CONNECT is closed in time.
 #[test]
 fn a_connection_that_says_nothing_is_closed_after_the_connect_timeout() {
     let cluster = Cluster::start(Options { connect_timeout_ms: 1_500, ..Options::beside_others() });
@@ -179,7 +179,7 @@ fn a_message_reaches_subscribers_on_every_node() {
     }
 }
 
-/// B-056: every ending but a clean DISCONNECT owes the will.
+/// Every ending but a clean DISCONNECT owes the will.
 #[test]
 fn a_will_is_published_once_when_the_connection_is_lost_and_not_after_a_clean_disconnect() {
     let cluster = Cluster::beside_others();
@@ -198,7 +198,7 @@ fn a_will_is_published_once_when_the_connection_is_lost_and_not_after_a_clean_di
     assert_eq!(watcher.next(AT_ONCE), Arrival::Silence, "one will, once");
 }
 
-/// B-083: a client that is gone before its CONNACK is not left online.
+/// A client that is gone before its CONNACK is not left online.
 #[test]
 fn a_client_that_hangs_up_during_its_connect_does_not_stay_online() {
     let cluster = Cluster::beside_others();

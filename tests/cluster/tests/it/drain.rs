@@ -7,7 +7,7 @@ use std::time::Duration;
 const SOON: Duration = Duration::from_secs(5);
 const STOPPED_WITHIN: Duration = Duration::from_secs(20);
 
-/// B-018, B-035, B-090, B-151, B-155: at once, not after a lease; nobody else is disturbed; the same node comes back.
+/// At once, not after a lease; nobody else is disturbed; the same node comes back.
 #[test]
 fn a_terminated_node_takes_its_clients_offline_at_once_and_disturbs_nobody_else() {
     let mut cluster = Cluster::of_three();

@@ -152,7 +152,7 @@ fn beginnings(events: &[Value]) -> usize {
     events.iter().filter(|e| text(e, "event") == "client.connected").count()
 }
 
-/// B-037, B-039, B-042, B-044, B-046, B-047, B-054, B-056: the table of endings, as far as they can be brought about from
+/// The table of endings, as far as they can be brought about from
 /// outside.
 #[test]
 fn every_ending_is_told_once_with_its_reason_at_every_qos_on_every_node() {
@@ -226,7 +226,7 @@ fn every_ending_is_told_once_with_its_reason_at_every_qos_on_every_node() {
     drop((leaving, newer, fresh));
 }
 
-/// B-041, B-055: more clients than any queue holds, all lost at once.
+/// More clients than any queue holds, all lost at once.
 #[test]
 fn clients_of_a_killed_node_are_told_once_each_by_the_survivors() {
     let mut cluster = Cluster::beside_others();
@@ -257,7 +257,7 @@ fn clients_of_a_killed_node_are_told_once_each_by_the_survivors() {
     drop(back);
 }
 
-/// B-037, B-040, B-060: the log's order, over a change of all leaders that one node can bring.
+/// The log's order, over a change of all leaders that one node can bring.
 #[test]
 fn a_leader_killed_in_mid_stream_leaves_no_gap_and_tells_nothing_twice() {
     let mut cluster = Cluster::beside_others();

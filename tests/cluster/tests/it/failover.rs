@@ -66,7 +66,7 @@ fn kill_and_heal(cluster: &mut Cluster, victim: usize, round: &str) {
             let answer = cluster.ask(survivors[1], id).unwrap();
             assert!(answer.online && answer.epoch > before.get(id).copied(), "{id}: {answer:?}");
         } else {
-            // B-090: clients of other nodes are not disturbed.
+            // Clients of other nodes are not disturbed.
             connection.ping().unwrap();
         }
     }
@@ -81,7 +81,7 @@ fn kill_and_heal(cluster: &mut Cluster, victim: usize, round: &str) {
     cluster.assert_online(&ALL, &format!("{round}-back"), true);
 }
 
-/// B-002, B-009, B-017, B-074, B-092, B-110, B-154: any one node dies, the majority serves, and the node comes back.
+/// Any one node dies, the majority serves, and the node comes back.
 #[test]
 fn each_node_in_turn_is_killed_and_comes_back() {
     let mut cluster = Cluster::beside_others();
@@ -99,7 +99,7 @@ fn the_leader_of_the_cluster_group_is_killed_and_comes_back() {
     }
 }
 
-/// B-096, B-145, B-146: nothing acknowledged is lost, and nobody forms a second cluster.
+/// Nothing acknowledged is lost, and nobody forms a second cluster.
 #[test]
 fn all_three_are_killed_at_once_and_nothing_acknowledged_is_lost() {
     let mut cluster = Cluster::beside_others();
@@ -138,7 +138,7 @@ fn all_three_are_killed_at_once_and_nothing_acknowledged_is_lost() {
     });
 }
 
-/// B-106: with the quorum gone, every query ends in 503 within its deadline; with it back, in an answer.
+/// With the quorum gone, every query ends in 503 within its deadline; with it back, in an answer.
 #[test]
 fn the_last_of_three_answers_503_and_heals_when_one_other_returns() {
     let mut cluster = Cluster::beside_others();

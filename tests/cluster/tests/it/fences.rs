@@ -8,7 +8,7 @@ const SOON: Duration = Duration::from_secs(5);
 /// Longer than the lease, its margins and an election.
 const WELL_PAST_THE_FENCE: Duration = Duration::from_secs(12);
 
-/// B-002, B-005, B-031, B-055: one entry per partition takes all clients of a dead node offline.
+/// One entry per partition takes all clients of a dead node offline.
 #[test]
 fn three_hundred_clients_of_a_dead_node_are_offline_within_the_bound() {
     let mut cluster = Cluster::of_three();
@@ -23,7 +23,7 @@ fn three_hundred_clients_of_a_dead_node_are_offline_within_the_bound() {
     }
 }
 
-/// B-049, B-050: survivors publish the will of a dead node's client, once.
+/// Survivors publish the will of a dead node's client, once.
 #[test]
 fn the_will_of_a_dead_nodes_client_is_published_once() {
     let mut cluster = Cluster::of_three();
@@ -42,7 +42,7 @@ fn the_will_of_a_dead_nodes_client_is_published_once() {
     }
 }
 
-/// B-001, B-033, B-036: an owner that stood still past its fence wakes up: its clients get nothing but the close.
+/// An owner that stood still past its fence wakes up: its clients get nothing but the close.
 #[test]
 fn a_paused_owner_that_wakes_past_its_fence_only_closes() {
     let mut cluster = Cluster::of_three();
@@ -93,7 +93,7 @@ fn a_paused_owner_that_wakes_past_its_fence_only_closes() {
     }
 }
 
-/// B-064: a takeover does not wait for an old owner that hangs.
+/// A takeover does not wait for an old owner that hangs.
 #[test]
 fn a_client_of_a_hanging_node_connects_elsewhere_before_the_fence() {
     let cluster = Cluster::of_three();

@@ -21,7 +21,7 @@ fn assert_only_503(cluster: &Cluster, place: usize, id: &str, time: Duration) {
     }
 }
 
-/// B-105, B-106: one node of three with the two others paused has no quorum and says so, in time.
+/// One node of three with the two others paused has no quorum and says so, in time.
 #[test]
 fn a_node_whose_peers_stand_still_answers_503() {
     let mut cluster = Cluster::of_three();
@@ -38,7 +38,7 @@ fn a_node_whose_peers_stand_still_answers_503() {
     cluster.wait_ready();
 }
 
-/// B-003, B-004, B-036, B-105, B-113, B-117: the minority of one, with its clients still attached to it, in network
+/// The minority of one, with its clients still attached to it, in network
 /// namespaces.
 #[test]
 fn a_node_cut_off_from_the_others_answers_503_closes_its_clients_and_heals_by_itself() {

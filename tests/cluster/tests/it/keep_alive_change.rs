@@ -23,7 +23,6 @@ fn told(cluster: &Cluster, place: usize, client: &str) -> (Option<u64>, Option<u
     (body["keep_alive"].as_u64(), body["half_open_bound_ms"].as_u64())
 }
 
-// B-007
 #[test]
 fn it_is_in_force_at_once_wherever_the_connection_is_and_every_node_tells_it() {
     let cluster = Cluster::beside_others();

@@ -11,7 +11,7 @@ const SOON: Duration = Duration::from_secs(20);
 /// How much later than 1.5 times the keep-alive the end may come.
 const ACCURACY: Duration = Duration::from_secs(1);
 
-/// B-007, B-020, B-042, B-120, B-122: over every transport and version.
+/// Over every transport and version.
 #[test]
 fn a_silent_client_is_offline_by_one_and_a_half_times_its_keep_alive() {
     let cluster = Cluster::beside_others();

@@ -190,7 +190,7 @@ fn a_subscriber_of_events_that_moves_while_clients_come_misses_none() {
     });
 }
 
-/// B-158: the session waits on one node, and the other account comes to another.
+/// The session waits on one node, and the other account comes to another.
 #[test]
 fn another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere() {
     let cluster = Cluster::beside_others();

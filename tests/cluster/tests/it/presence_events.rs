@@ -321,7 +321,6 @@ fn is_last(event: &Event, known: &BTreeMap<&str, Known>) -> bool {
     known.get(event.client()) == Some(&Known { epoch: event.number("epoch"), online: true })
 }
 
-// B-037, B-039, B-040, B-055
 #[test]
 fn a_reader_that_drops_and_goes_on_elsewhere_misses_nothing_while_leaders_are_killed() {
     followed_through_kills(Options::beside_others());

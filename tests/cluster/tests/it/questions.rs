@@ -48,7 +48,6 @@ fn batched(cluster: &Cluster, place: usize, ids: &[String]) -> Vec<Option<String
     results.iter().map(node).collect()
 }
 
-// B-136
 #[test]
 fn a_batch_is_right_on_every_node_after_each_change_and_after_the_death_of_a_node() {
     let mut cluster = Cluster::beside_others();
@@ -111,7 +110,6 @@ fn names(clients: &[Value]) -> Vec<&str> {
     clients.iter().map(|client| client["client_id"].as_str().unwrap()).collect()
 }
 
-// B-022, B-024, B-027, B-134, B-137, B-138
 #[test]
 fn pages_are_complete_and_without_doubles_while_clients_come_and_go() {
     let cluster = Cluster::beside_others();
@@ -262,7 +260,6 @@ fn a_node_without_a_replica_answers_every_question_too() {
     }
 }
 
-// B-140
 #[test]
 fn without_a_quorum_each_of_them_is_503_and_nothing_in_part() {
     let mut cluster = Cluster::beside_others();

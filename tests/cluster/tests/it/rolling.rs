@@ -24,7 +24,7 @@ fn longest_silence(cluster: &Cluster, asked: &[usize], id: &str, stop: &AtomicBo
     longest.max(last.elapsed())
 }
 
-/// B-115: one node after the other is stopped as planned and started again: nothing is lost, and questions to the others are
+/// One node after the other is stopped as planned and started again: nothing is lost, and questions to the others are
 /// interrupted for less than a second each time.
 #[test]
 fn a_rolling_restart_loses_nothing_and_hardly_interrupts() {

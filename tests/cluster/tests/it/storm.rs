@@ -167,7 +167,6 @@ fn judge(whose: &str, record: &Record, stream: &[Told]) -> usize {
     }
 }
 
-// B-037, B-039, B-040, B-046, B-055
 #[test]
 fn in_a_storm_with_kills_every_watcher_is_told_one_history_that_the_answers_agree_with() {
     let number = |name: &str, usual| std::env::var(name).map_or(usual, |text| text.parse().expect("a number"));

@@ -19,7 +19,7 @@ fn assert_displaced(connection: &mut Connection, version: Version) {
     }
 }
 
-/// B-062, B-072, B-081, B-082, B-085: at most one owner in the cluster, and the loser hears why.
+/// At most one owner in the cluster, and the loser hears why.
 #[test]
 fn a_newer_connection_displaces_the_older_one_on_the_same_and_on_another_node() {
     let cluster = Cluster::beside_others();
@@ -40,7 +40,7 @@ fn a_newer_connection_displaces_the_older_one_on_the_same_and_on_another_node() 
     }
 }
 
-/// B-067, B-077, B-091: no round wedges the id, and nobody is displaced but by a newer connection.
+/// No round wedges the id, and nobody is displaced but by a newer connection.
 #[test]
 fn two_hundred_takeovers_across_nodes_leave_one_owner_after_each() {
     let cluster = Cluster::beside_others();
@@ -62,7 +62,7 @@ fn two_hundred_takeovers_across_nodes_leave_one_owner_after_each() {
     cluster.assert_online(&ALL, "wanderer", true);
 }
 
-/// B-075, B-094: at once from several nodes; a client sees at most a delay, and exactly one stays.
+/// At once from several nodes; a client sees at most a delay, and exactly one stays.
 #[test]
 fn of_many_connections_at_once_exactly_one_stays_and_it_is_the_owner_on_record() {
     let cluster = Cluster::beside_others();
@@ -92,7 +92,7 @@ fn of_many_connections_at_once_exactly_one_stays_and_it_is_the_owner_on_record()
     }
 }
 
-/// B-052, B-078, B-083, B-087, B-089: the late end of an old connection changes nothing for the new one.
+/// The late end of an old connection changes nothing for the new one.
 #[test]
 fn the_late_end_of_an_old_connection_does_not_end_the_new_one() {
     let cluster = Cluster::beside_others();
