@@ -12,8 +12,6 @@ mod authenticators;
 #[cfg(test)]
 mod authenticators_test;
 mod backups;
-#[cfg(test)]
-mod bytes_test;
 mod check;
 pub mod config;
 mod devices;

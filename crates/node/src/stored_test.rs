@@ -3,12 +3,10 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::{
-    bytes_test::{hex, stored},
-    joining::Beginning,
-};
+use crate::joining::Beginning;
 use rollcall_cluster::{DirectoryId, Founding, FoundingMember, NodeAddresses};
 use rollcall_raft::payload;
+use rollcall_test_stored_bytes::{hex, stored};
 use rollcall_types::{Message, MessageProperties, NodeId, NodeName, PartitionId, QoS};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, fmt::Debug};

@@ -3,12 +3,12 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
-    bytes_test::{hex, stored_in},
     payload,
     presence_reads::{Look, Seen, SeenStatus, SeenWhat},
     stored_test::hold,
 };
 use rollcall_presence::{ClientFacts, ClientFilter, ClientPage, OwedWill, PagePlace};
+use rollcall_test_stored_bytes::{hex, stored_in};
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, LogIndex, Message, MessageProperties, NodeId, Protocol, QoS, Will,
 };

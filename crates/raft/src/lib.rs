@@ -10,8 +10,6 @@
 
 #[cfg(test)]
 mod asked_test;
-#[cfg(test)]
-mod bytes_test;
 mod clock;
 mod cluster_client;
 mod config;

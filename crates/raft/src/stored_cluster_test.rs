@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
-    bytes_test::{hex, stored_in},
     payload::{self, CLUSTER_FORMAT_VERSION, FORMAT_VERSION},
     replica::Replicated,
     stored_test::{apply_log, joint, log_id, normal},
@@ -14,6 +13,7 @@ use rollcall_cluster::{
     ManagedChange, RestoreStep, RestoredItem, Role, User,
 };
 use rollcall_storage::{Entry, EntryPayload};
+use rollcall_test_stored_bytes::{hex, stored_in};
 use rollcall_types::{BackupId, ClusterTime, LogIndex, NodeId, PartitionId};
 use std::collections::BTreeMap;
 

@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
-    bytes_test::{hex, stored_in},
     partition::{Partition, PartitionEntry, PartitionOutcome},
     payload,
     replica::Replicated,
@@ -17,6 +16,7 @@ use rollcall_retained::{
     RetainedBatch, RetainedCommand, RetainedLimits, RetainedOperation, RetainedOutcome, RetainedRefusal,
 };
 use rollcall_storage::{Entry, EntryPayload};
+use rollcall_test_stored_bytes::{hex, stored_in};
 use rollcall_types::{
     BackupId, ClusterTime, Incarnation, LogIndex, Message, MessageProperties, NodeId, PartitionId, QoS,
 };

@@ -5,7 +5,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
-    bytes_test::{hex, stored, stored_in},
     feed_follower::{decode_entry, encode_entry},
     network::SnapshotHead,
     partition::{Partition, PartitionEntry, PartitionOutcome},
@@ -30,6 +29,7 @@ use rollcall_storage::{
     CommittedLeaderId, EmptyNode, Entry, EntryPayload, LogId, LogPayload, Membership, StoredMembership, TypeConfig,
     Vote,
 };
+use rollcall_test_stored_bytes::{hex, stored, stored_in};
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, OperationNumber,
     Owner, PartitionId, Protocol,

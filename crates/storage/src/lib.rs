@@ -18,8 +18,6 @@
 #![forbid(unsafe_code)]
 
 mod atomic_file;
-#[cfg(test)]
-mod bytes_test;
 mod config;
 mod directory;
 mod entry_cache;

@@ -4,7 +4,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
-    bytes_test::{hex, stored},
     envelope::{FRAME_BYTES, Place},
     header::{ClusterId, DirectoryId, Header, HeaderError, Identity},
     raft_types::{
@@ -15,6 +14,7 @@ use crate::{
     snapshot_file, witness,
 };
 use openraft::entry::RaftEntry as _;
+use rollcall_test_stored_bytes::{hex, stored};
 use rollcall_types::{GroupId, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},

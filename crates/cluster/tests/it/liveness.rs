@@ -1,11 +1,12 @@
 //! What all go by when they judge who is alive, as the log changes it: which process may have an incarnation; and that format
 //! version 4 is read and written alike for ever.
 
-use crate::{access::Cluster, bytes::hold_in, notation::directory};
+use crate::{access::Cluster, notation::directory};
 use rollcall_cluster::{
     ClusterChange, ClusterOutcome, ClusterRefusal, Introduction, LivenessChange, NodeAddresses, Objection, Process,
     Registration,
 };
+use rollcall_test_stored_bytes::hold_in;
 use rollcall_types::{GroupId, Incarnation, LogIndex, NodeId, Owner};
 use std::collections::BTreeMap;
 

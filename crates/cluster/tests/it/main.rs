@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod access;
-mod bytes;
 mod certificates;
 mod clock;
 mod encoding;

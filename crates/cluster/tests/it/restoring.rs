@@ -3,13 +3,13 @@
 
 use crate::{
     access::{Cluster, block, by, token, user},
-    bytes::hold_in,
     stored_v2::{authority, certificate},
 };
 use rollcall_cluster::{
     CertificateState, ClusterChange, ClusterOutcome, ClusterRefusal, Deed, ManagedChange, NodeAddresses, Policy,
     RestoreStep, RestoredItem, Role, ScramKeys,
 };
+use rollcall_test_stored_bytes::hold_in;
 use rollcall_types::{BackupId, Incarnation, NodeId};
 
 const BACKUP: BackupId = BackupId([7; 16]);

@@ -2,15 +2,13 @@
 //! outcome, what nodes tell each other before they share a log, and a log with the snapshot that it makes. The version
 //! byte before all this is the business of whoever stores and sends it.
 
-use crate::{
-    bytes::{decode, encode, hold, hold_variants, stored},
-    notation::directory,
-};
+use crate::notation::directory;
 use rollcall_cluster::{
     Action, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, ClusterState, Effect, FormedCluster,
     Founding, FoundingError, FoundingMember, Hello, KnownMember, NodeAddresses, Policy, RetainCondition, Role, User,
     invariants,
 };
+use rollcall_test_stored_bytes::{decode, encode, hold, hold_variants, stored};
 use rollcall_types::{ClusterTime, Incarnation, LogIndex, NodeId, NodeName, PartitionId};
 use std::collections::BTreeMap;
 

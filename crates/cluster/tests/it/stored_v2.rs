@@ -1,14 +1,12 @@
 //! What format version 2 brought is read and written alike for ever: changes from the management API, their refusals, and
 //! what the state holds about access beside users and policies.
 
-use crate::{
-    access::{Cluster, block, by, token, user},
-    bytes::hold_in,
-};
+use crate::access::{Cluster, block, by, token, user};
 use rollcall_cluster::{
     Authority, CertificateState, ClusterChange, ClusterOutcome, ClusterRefusal, Condition, Deed, DeviceCertificate,
     Managed, ManagedChange, NodeAddresses, PasswordHash, Policy, Role, ScramKeys,
 };
+use rollcall_test_stored_bytes::hold_in;
 use rollcall_types::{ClusterTime, Incarnation, NodeId, NodeName};
 
 fn keys() -> ScramKeys {

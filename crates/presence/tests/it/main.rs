@@ -3,7 +3,6 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod bytes;
 mod exhaustive;
 mod feed;
 mod forgetting;

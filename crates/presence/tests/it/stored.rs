@@ -3,7 +3,6 @@
 //! business of whoever stores and sends it.
 
 use crate::{
-    bytes::{decode, encode, hold, hold_in, hold_variants, stored_in},
     notation::{write_entry, write_facts, write_record, write_summary},
     world::{client, owner},
 };
@@ -12,6 +11,7 @@ use rollcall_presence::{
     Operation, Outcome, PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, Refusal,
     SESSION_NEVER_EXPIRES_S, Transition, UnpackedFacts, invariants::check,
 };
+use rollcall_test_stored_bytes::{decode, encode, hold, hold_in, hold_variants, stored_in};
 use rollcall_types::{
     ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, Message, MessageProperties, NodeId,
     OperationNumber, PartitionId, Protocol, QoS, Will,
@@ -186,7 +186,7 @@ fn every_entry_of_the_feed_of_format_2_is_read_and_written_as_ever() {
     let mut first = entries[0].1.clone();
     first.facts = first.facts.map(without_prev);
     entries.push(("feed entry: a client never seen connected", first));
-    hold_in("v2", "feed-entry", &entries);
+    hold_in(2, "feed-entry", &entries);
 }
 
 fn transition_of(entry: &FeedEntry) -> &'static str {
@@ -300,14 +300,14 @@ fn a_log_of_format_1_is_applied_as_ever_and_makes_the_snapshot_of_format_2() {
     hold("log", &log);
     let state = after_the_log();
     every_part_holds_something(&state);
-    hold_in("v2", "snapshot", &[("the state after the log, from index 10 on", state)]);
+    hold_in(2, "snapshot", &[("the state after the log, from index 10 on", state)]);
 }
 
 /// The state of version 2 has what that of version 1 has, and beside it what version 1 did not keep.
 #[test]
 fn the_snapshot_of_format_1_that_this_log_made_is_read_as_ever() {
     let name = "the state after the log, from index 10 on".to_owned();
-    let bytes = stored_in("v1", "snapshot", &[(name, Vec::new())]).remove(0);
+    let bytes = stored_in(1, "snapshot", &[(name, Vec::new())]).remove(0);
     let old: PartitionStateV1 = decode(&bytes);
     assert_eq!(encode(&old), bytes, "the snapshot is read as something else");
     let mut read = PartitionState::from(old).sharing_facts();
@@ -348,7 +348,7 @@ fn after_the_log() -> PartitionState {
     let written: Vec<_> = log.iter().map(|(what, command)| ((*what).to_owned(), encode(command))).collect();
     let mut state = PartitionState::new(PartitionId(3), LIMITS);
     let mut outcomes = Vec::new();
-    for ((index, (what, _)), bytes) in (10..).zip(&log).zip(stored_in("v1", "log", &written)) {
+    for ((index, (what, _)), bytes) in (10..).zip(&log).zip(stored_in(1, "log", &written)) {
         outcomes.push((*what, state.apply(LogIndex(index), decode(&bytes))));
         check(&state).unwrap();
     }
@@ -375,8 +375,8 @@ fn every_part_holds_something(state: &PartitionState) {
 #[test]
 fn what_format_2_says_of_keep_alives_is_read_and_written_as_ever() {
     let change = Operation::ChangeKeepAlive { client_id: client("ü/+#"), epoch: Epoch(300), keep_alive_s: 1200 };
-    hold_in("v2", "operation-keep-alive", &[("operation: a claim has another keep-alive", change)]);
-    hold_in("v2", "outcome-changed", &[("outcome: it has another keep-alive", Outcome::Changed)]);
+    hold_in(2, "operation-keep-alive", &[("operation: a claim has another keep-alive", change)]);
+    hold_in(2, "outcome-changed", &[("outcome: it has another keep-alive", Outcome::Changed)]);
 }
 
 #[test]
@@ -391,9 +391,9 @@ fn what_format_3_says_is_read_and_written_as_ever() {
         ),
         ("operation: a session is kept for another time", change),
     ];
-    hold_in("v3", "operation", &operations);
+    hold_in(3, "operation", &operations);
     let bound = Housekeeping::BoundFeed { entries_max: 131_072 };
-    hold_in("v3", "housekeeping", &[("housekeeping: the feed keeps so many entries", bound.clone())]);
+    hold_in(3, "housekeeping", &[("housekeeping: the feed keeps so many entries", bound.clone())]);
     // Each is said in the oldest version that can.
     let command = |operations, housekeeping| {
         let batches = vec![Batch { owner: owner(1, 1), first: OperationNumber(1), operations }];

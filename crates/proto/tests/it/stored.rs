@@ -1,6 +1,5 @@
 //! What nodes of protocol version 1 sent is read as ever: every message, and every way to answer.
 
-use crate::bytes::{hex, stored};
 use prost::{Message, bytes::Bytes};
 use rollcall_proto::{
     Claim, ClaimEnded, ConfirmTermReply, ConfirmTermRequest, DeliverRequest, Frame, FrameBatch, HeartbeatReply,
@@ -12,6 +11,7 @@ use rollcall_proto::{
     Welcome, frame, heartbeat_reply, hello_reply, join_reply, propose_reply, read_point_answer, reply, snapshot_chunk,
     snapshot_reply, stream_item,
 };
+use rollcall_test_stored_bytes::{hex, stored};
 use std::fmt::Debug;
 
 /// Holds messages against a file: what is stored there decodes to them, and they are still encoded so.
