@@ -8,8 +8,8 @@ use crate::{
     handover::{FreshClaim, Here},
     metrics::{DropReason, Metrics},
     publish::is_reserved,
+    registry::{NotEntered, Turn},
     sessions::Wish,
-    turn::{NotEntered, Turn},
 };
 use rollcall_contracts::{
     Account, AuthError, ClaimError, ClaimGranted, ConnectPermission, InstanceLevel, Presented, Rated, name_tried, trace,

@@ -27,12 +27,12 @@
 use crate::{
     Broker,
     client_session::{ClientSession, Copied, Served},
-    handover_search::{Answer, Found, Sought, ask, search},
+    handover_search::{ANSWER_WITHIN, Answer, Found, Sought, ask, search},
     handover_wire::{Reply, Request},
     metrics::DropReason,
+    registry::Turn,
     session_store::SessionsUnavailable,
     sessions::Wish,
-    turn::Turn,
 };
 use futures_util::future::join_all;
 use rollcall_contracts::{ClaimGranted, EVENTS_ROOT, SessionLinks};
@@ -47,8 +47,6 @@ use tokio::time::{sleep, timeout};
 
 /// Longest time for all steps together.
 const SESSION_HANDOVER: Duration = Duration::from_millis(6000);
-/// Longest wait for one answer about the session.
-pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
 /// Times that the old node is asked for what is in the session.
 const COPIES_ASKED: usize = 3;
 /// Longest wait until the other nodes know that messages are collected here.

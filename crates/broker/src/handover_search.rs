@@ -4,7 +4,6 @@
 use crate::{
     Broker,
     client_session::Wanted,
-    handover::ANSWER_WITHIN,
     handover_wire::{MovedSubscription, Reply, Request, Seek, decode, encode},
     session_store::SessionsUnavailable,
 };
@@ -13,6 +12,9 @@ use rollcall_contracts::{CallError, SessionLinks};
 use rollcall_types::{ClientId, Epoch, NodeId, PartitionId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
+
+/// Longest wait for one answer about the session.
+pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
 
 /// Longest time for finding out who has the session: a node that says nothing is asked again until then.
 const FOUND_WITHIN: Duration = Duration::from_millis(2500);

@@ -46,6 +46,7 @@ mod keep_alive;
 mod memory_sessions;
 mod message_rate;
 mod metrics;
+mod options;
 mod peer;
 mod point_to_point;
 mod pressure;
@@ -67,7 +68,6 @@ mod standing_order;
 mod subscribe;
 mod subscriptions;
 mod system_topics;
-mod turn;
 mod waiting_room;
 
 pub use announce::{LaterAnswers, Subscribed};

@@ -5,6 +5,7 @@ use crate::{
     Connection,
     client_session::ClientSession,
     handover_wire::MovedSubscription,
+    options::Options,
     shared::{Groups, Joined},
 };
 use parking_lot::RwLock;
@@ -42,15 +43,6 @@ struct Inner {
 /// One session as the table names it: by its number.
 #[derive(Clone, Debug)]
 struct Subscriber(Arc<ClientSession>);
-
-/// What a subscription carries.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Options {
-    qos: QoS,
-    no_local: bool,
-    retain_as_published: bool,
-    subscription_id: Option<NonZeroU32>,
-}
 
 /// Subscriptions at most.
 #[derive(Clone, Copy)]

@@ -9,7 +9,7 @@ use crate::{
     management,
     proxies::name_client,
     response::{json, page},
-    status::{StatusFactory, Worker, whole},
+    worker::{StatusFactory, Worker, whole},
 };
 use actix_http::{Method, Request, Response, StatusCode};
 use actix_web::dev::{AppConfig, Service, ServiceFactory};

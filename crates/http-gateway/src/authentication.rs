@@ -2,7 +2,7 @@
 //! showed.
 
 use crate::{
-    client_certificate::ShownCertificate, client_id_path::query_client_id, config::GatewayParts, in_runtime::InRuntime,
+    client_certificate::ShownCertificate, config::GatewayParts, in_runtime::InRuntime, parameters::query_client_id,
 };
 use actix_http::{
     Request,

@@ -6,7 +6,7 @@ use crate::{
     in_runtime::InRuntime,
     request_body,
     response::{JSON, page},
-    status::Worker,
+    worker::Worker,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -19,8 +19,6 @@ use std::{borrow::Cow, collections::BTreeMap, pin::pin};
 pub(crate) const BATCH_IDS_MAX: usize = 1000;
 /// Largest body of a batch.
 pub(crate) const BATCH_BODY_BYTES_MAX: usize = 1 << 20;
-/// Batches whose body is read or that are answered at once; beyond it 503.
-pub(crate) const BATCHES_AT_ONCE_MAX: usize = 256;
 
 /// Of one answer, beside its client id, as most are.
 const BYTES_BESIDE_THE_ID: usize = 112;

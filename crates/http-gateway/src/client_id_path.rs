@@ -3,7 +3,6 @@
 //! Any UTF-8 text is a client id, `/`, `%`, `+`, `..` and `a%2F%2Fb` included, so nothing may normalise the path
 //! before this code sees it, and nothing may decode it again.
 
-use crate::parameters::{BadParameter, Parameters};
 use rollcall_types::{ClientId, ClientIdError};
 use std::borrow::Cow;
 
@@ -20,13 +19,6 @@ pub(crate) enum BadClientId {
 /// Decodes a path segment. A plus is a plus (RFC 3986 gives it no other meaning).
 pub(crate) fn decode_segment(raw: &str, bytes_max: usize) -> Result<ClientId, BadClientId> {
     checked(&percent_decoded(raw, false)?, bytes_max)
-}
-
-/// The query parameter `client_id`, if it is there.
-pub(crate) fn query_client_id(query: Option<&str>, bytes_max: usize) -> Result<Option<ClientId>, BadParameter> {
-    let parameters = Parameters::of(query, &["client_id"], false)?;
-    let text = parameters.get("client_id");
-    text.map(|text| checked(text, bytes_max).map_err(BadParameter::ClientId)).transpose()
 }
 
 /// A client id, decoded.

@@ -9,7 +9,7 @@ use crate::{
     presence::ClientView,
     request_body,
     response::json,
-    status::Worker,
+    worker::Worker,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -28,8 +28,6 @@ const LIMIT_DEFAULT: u64 = 100;
 const LIMIT_MAX: u64 = 1000;
 /// So long a list is looked on for its first client; then its page is empty, with a cursor to go on from.
 const LOOKED_ON_FOR: Duration = Duration::from_secs(2);
-/// Lists that are answered at once; beyond it 503.
-pub(crate) const LISTS_AT_ONCE_MAX: usize = 64;
 
 const KNOWN: &[&str] = &["client_id", "prefix", "node", "username", "online", "since", "limit", "cursor"];
 /// The same for readers of the management API, who need not say as which client they might connect.

@@ -4,10 +4,10 @@
 
 use crate::{
     authentication::{Credentials, is_blocked, own_client_id},
-    client_id_path::query_client_id,
     config::GatewayParts,
+    connection_number::unnamed,
     error_response::Problem,
-    publish::unnamed,
+    parameters::query_client_id,
 };
 use actix_http::{Request, StatusCode};
 use rollcall_contracts::{Account, Asked, ConnectPermission, Role, SourceAddress};

@@ -11,7 +11,7 @@ use crate::{
     in_runtime::InRuntime,
     parameters::{BadParameter, Parameters},
     request_body,
-    status::Worker,
+    worker::Worker,
 };
 use actix_http::{
     ConnectionType, Method, Request, Response, StatusCode, Version,

@@ -2,9 +2,10 @@
 //! taken that was not made here.
 
 use crate::{
-    client_id_path::{BadClientId, decode_segment, query_client_id},
+    client_id_path::{BadClientId, decode_segment},
     cursor,
     event_token::Tokens,
+    parameters::query_client_id,
     publish_parameters::PublishParameters,
     route::{Route, presence_segment, status_segment, topic_segment},
     wait::wait,

@@ -7,7 +7,7 @@ use crate::{
     config::{GatewayConfig, GatewayParts, Listen},
     connection_number,
     error::GatewayError,
-    status::StatusFactory,
+    worker::StatusFactory,
 };
 use actix_web::{
     HttpServer,

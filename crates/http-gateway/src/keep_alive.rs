@@ -9,15 +9,12 @@ use crate::{
     parameters::{BadParameter, Parameters},
     request_body,
     response::page,
-    status::Worker,
+    worker::Worker,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_contracts::{ConnectPermission, Role};
 use std::{ops::RangeInclusive, pin::pin};
-
-/// Keep-alives that are changed at once; beyond it 503.
-pub(crate) const KEEP_ALIVES_AT_ONCE_MAX: usize = 1024;
 
 /// Seconds that a keep-alive may be given.
 const INTERVALS_S: RangeInclusive<u64> = 30..=1200;

@@ -52,6 +52,7 @@ mod seats;
 mod status;
 mod streams;
 mod wait;
+mod worker;
 
 pub use config::{GatewayConfig, GatewayParts, Listen, PublishLimits, RenderMetrics};
 pub use error::GatewayError;

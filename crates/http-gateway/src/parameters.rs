@@ -1,7 +1,8 @@
 //! The parameters of a query string: form-encoded, so a plus is a space. Of several with one name, all must agree with
 //! the first: what is done must not depend on who reads the query.
 
-use crate::client_id_path::{BadClientId, percent_decoded};
+use crate::client_id_path::{BadClientId, checked, percent_decoded};
+use rollcall_types::ClientId;
 use std::{borrow::Cow, collections::BTreeMap};
 
 /// Why the query string is not understood.
@@ -82,6 +83,13 @@ impl<'a> Parameters<'a> {
 pub(crate) fn pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
     let pairs = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+}
+
+/// The query parameter `client_id`, if it is there.
+pub(crate) fn query_client_id(query: Option<&str>, bytes_max: usize) -> Result<Option<ClientId>, BadParameter> {
+    let parameters = Parameters::of(query, &["client_id"], false)?;
+    let text = parameters.get("client_id");
+    text.map(|text| checked(text, bytes_max).map_err(BadParameter::ClientId)).transpose()
 }
 
 #[cfg(test)]

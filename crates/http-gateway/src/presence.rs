@@ -2,7 +2,7 @@
 
 use crate::{
     client_id_path::decode_segment, error_response::Problem, in_runtime::InRuntime, request_body, response::json,
-    route::presence_segment, status::Worker,
+    route::presence_segment, worker::Worker,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;

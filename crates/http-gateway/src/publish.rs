@@ -4,7 +4,7 @@ use crate::{
     authentication::{self, own_client_id, source_address},
     client_id_path::{BadClientId, percent_decoded},
     config::PublishLimits,
-    connection_number::ConnectionNumber,
+    connection_number::unnamed,
     error_response::Problem,
     in_runtime::InRuntime,
     metrics::LIMITED_TOTAL,
@@ -12,7 +12,7 @@ use crate::{
     request_body,
     response::page,
     route::topic_segment,
-    status::Worker,
+    worker::Worker,
 };
 use actix_http::{
     Request, Response, StatusCode,
@@ -23,8 +23,6 @@ use rollcall_contracts::HttpPublisher;
 use rollcall_types::{ClientId, Message, TopicNameError, check_topic_name, topic_levels};
 use std::pin::pin;
 
-/// Bytes of all payloads that are read or handed on at once, or one of the largest; beyond it 503.
-pub(crate) const PAYLOAD_BYTES_AT_ONCE_MAX: usize = 64 << 20;
 /// What a message is counted as at least.
 pub(crate) const MESSAGE_BYTES_MIN: usize = 1024;
 
@@ -82,12 +80,6 @@ impl Worker {
         let from = HttpPublisher { account, client_id, source: source_address(request) };
         Ok(Announced { from, topic, parameters })
     }
-}
-
-/// Who names no client is its connection.
-pub(crate) fn unnamed(request: &Request) -> String {
-    let number = request.conn_data::<ConnectionNumber>().map_or(0, |number| number.0);
-    format!("http-{number}")
 }
 
 /// The topic of a path segment, decoded exactly once. A plus is a plus, and so a wildcard.

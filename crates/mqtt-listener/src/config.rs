@@ -1,8 +1,14 @@
 //! Settings of the MQTT listeners.
 
+use crate::wire::Names;
+use ntex::{SharedCfg, io::IoConfig, time::Seconds};
+use rollcall_broker::Broker;
 use rollcall_session::Limits;
 use rollcall_tls::Certificates;
 use std::{net::SocketAddr, sync::Arc};
+
+/// How long ntex flushes a stream that shuts down.
+const FLUSH_LIMIT: Seconds = Seconds(1);
 
 /// Settings of the MQTT listeners of one node.
 #[derive(Clone, Debug)]
@@ -52,5 +58,50 @@ impl Default for ListenerConfig {
             reason_strings: false,
             limits: Arc::new(Limits::default()),
         }
+    }
+}
+
+/// What lies between the socket and the MQTT bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Transport {
+    /// Nothing.
+    Tcp,
+    /// TLS.
+    Tls,
+    /// WebSocket.
+    WebSocket,
+    /// TLS, and WebSocket in it.
+    SecureWebSocket,
+}
+
+impl Transport {
+    pub(crate) fn is_secure(self) -> bool {
+        matches!(self, Transport::Tls | Transport::SecureWebSocket)
+    }
+
+    pub(crate) fn is_web(self) -> bool {
+        matches!(self, Transport::WebSocket | Transport::SecureWebSocket)
+    }
+}
+
+/// What all connections share.
+#[derive(Clone)]
+pub(crate) struct Shared {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) limits: Arc<Limits>,
+    pub(crate) names: Names,
+    pub(crate) reason_strings: bool,
+    pub(crate) certificates: Option<Arc<Certificates>>,
+    pub(crate) proxy_protocol: bool,
+    pub(crate) io: SharedCfg,
+}
+
+impl Shared {
+    pub(crate) fn new(broker: Arc<Broker>, config: &ListenerConfig) -> Self {
+        let io = SharedCfg::new("mqtt").add(IoConfig::new().set_disconnect_timeout(FLUSH_LIMIT)).into();
+        let names = if config.plain_names { Names::Plain } else { Names::Any };
+        let (limits, certificates) = (config.limits.clone(), config.certificates.clone());
+        let (proxy_protocol, reason_strings) = (config.proxy_protocol, config.reason_strings);
+        Shared { broker, limits, names, reason_strings, certificates, proxy_protocol, io }
     }
 }

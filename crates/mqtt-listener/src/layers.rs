@@ -2,10 +2,10 @@
 //! protocol, TLS, WebSocket. Below them all is the socket's own gate, so that none of them gets a byte past it.
 
 use crate::{
+    config::{Shared, Transport},
     metrics::Unanswered,
     proxy_header,
     refused::NotOpened,
-    serve::{Shared, Transport},
     socket::{Gate, GatedTcp, SocketClosed},
     tls::{self, Tls},
     websocket::{self, Refused},

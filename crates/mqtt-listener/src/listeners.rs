@@ -3,7 +3,8 @@
 use crate::{
     ListenerConfig,
     accept::Listener,
-    serve::{Accepted, Shared, Transport},
+    config::{Shared, Transport},
+    serve::Accepted,
     workers::Workers,
 };
 use rollcall_broker::Broker;

@@ -1,7 +1,7 @@
 //! The one door through which packets leave for a client.
 
 use crate::{
-    serve::Transport,
+    config::Transport,
     socket::Gate,
     translate::{self, reason},
     wire::{self, Wire},

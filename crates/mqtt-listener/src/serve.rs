@@ -1,7 +1,7 @@
 //! From an accepted socket to a connection that is served: socket, filters, engine.
 
 use crate::{
-    ListenerConfig,
+    config::{Shared, Transport},
     connection::{Engine, Parts},
     crowd::crowded_out,
     layers::{self, Opened},
@@ -9,40 +9,16 @@ use crate::{
     outbound::Outbound,
     refused::{self, NotOpened},
     socket::Gate,
-    wire::{Names, Wire},
+    wire::Wire,
 };
-use ntex::{SharedCfg, io::IoConfig, time::Seconds};
-use rollcall_broker::{Broker, ClosingSignal, OpenSocket};
-use rollcall_session::{Connection, Limits};
-use rollcall_tls::Certificates;
+use rollcall_broker::{ClosingSignal, OpenSocket};
+use rollcall_session::Connection;
 use rollcall_types::BootTime;
-use std::{net::SocketAddr, net::TcpStream, rc::Rc, sync::Arc, time::Duration};
-
-/// How long ntex flushes a stream that shuts down.
-const FLUSH_LIMIT: Seconds = Seconds(1);
-
-/// What lies between the socket and the MQTT bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Transport {
-    /// Nothing.
-    Tcp,
-    /// TLS.
-    Tls,
-    /// WebSocket.
-    WebSocket,
-    /// TLS, and WebSocket in it.
-    SecureWebSocket,
-}
-
-impl Transport {
-    pub(crate) fn is_secure(self) -> bool {
-        matches!(self, Transport::Tls | Transport::SecureWebSocket)
-    }
-
-    pub(crate) fn is_web(self) -> bool {
-        matches!(self, Transport::WebSocket | Transport::SecureWebSocket)
-    }
-}
+use std::{
+    net::{SocketAddr, TcpStream},
+    rc::Rc,
+    time::Duration,
+};
 
 /// A socket that a listener accepted.
 pub(crate) struct Accepted {
@@ -52,28 +28,6 @@ pub(crate) struct Accepted {
     pub(crate) opened: BootTime,
     pub(crate) socket: OpenSocket,
     pub(crate) closing: ClosingSignal,
-}
-
-/// What all connections share.
-#[derive(Clone)]
-pub(crate) struct Shared {
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) limits: Arc<Limits>,
-    pub(crate) names: Names,
-    pub(crate) reason_strings: bool,
-    pub(crate) certificates: Option<Arc<Certificates>>,
-    pub(crate) proxy_protocol: bool,
-    pub(crate) io: SharedCfg,
-}
-
-impl Shared {
-    pub(crate) fn new(broker: Arc<Broker>, config: &ListenerConfig) -> Self {
-        let io = SharedCfg::new("mqtt").add(IoConfig::new().set_disconnect_timeout(FLUSH_LIMIT)).into();
-        let names = if config.plain_names { Names::Plain } else { Names::Any };
-        let (limits, certificates) = (config.limits.clone(), config.certificates.clone());
-        let (proxy_protocol, reason_strings) = (config.proxy_protocol, config.reason_strings);
-        Shared { broker, limits, names, reason_strings, certificates, proxy_protocol, io }
-    }
 }
 
 /// Serves one socket to its end.

@@ -1,6 +1,9 @@
 //! The threads that serve connections: ntex's worker pool, which takes accepted sockets in turn.
 
-use crate::serve::{Accepted, Shared, serve};
+use crate::{
+    config::Shared,
+    serve::{Accepted, serve},
+};
 use ntex::{Service, ServiceCtx, ServiceFactory};
 use ntex_server::{Server, ServerConfiguration, WorkerPool};
 use tokio::sync::watch;

@@ -8,7 +8,7 @@ use crate::{
     config::{READ_TRY, RESIGN_LAG_MAX, RESIGN_WITHIN, RETRY_PAUSE},
     group::GroupHandle,
     groups::Groups,
-    read_point::is_quorum,
+    quorum::is_quorum,
     term_check,
 };
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};

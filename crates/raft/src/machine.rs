@@ -1,6 +1,7 @@
 //! The replica as openraft's state machine: apply in order, snapshot to a file, restore from one.
 
-use crate::{replica::AnyReplica, stores::Snapshots};
+use crate::replica::AnyReplica;
+use async_trait::async_trait;
 use futures_util::{Stream, StreamExt as _};
 use openraft::{
     OptionalSend,
@@ -8,6 +9,22 @@ use openraft::{
 };
 use rollcall_storage::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use std::{io, sync::Arc};
+
+/// The snapshots of one group. Only the newest counts.
+#[async_trait]
+pub trait Snapshots: Send + Sync + 'static {
+    /// Keeps a snapshot, durably, in place of the one before. One that covers less than what is kept is dropped.
+    ///
+    /// # Errors
+    /// When it is not kept.
+    async fn save(&self, meta: SnapshotMeta, content: Vec<u8>) -> io::Result<()>;
+
+    /// The newest snapshot, if there is one.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    async fn load(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>>;
+}
 
 /// openraft's side of one replica.
 pub(crate) struct Machine {

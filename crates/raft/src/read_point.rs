@@ -11,7 +11,7 @@
 //! The position is the greater of what is applied here and of the highest commit position ever sent to followers, so
 //! that it is not behind anything another replica can already have shown. `docs/decisions/` has the whole argument.
 
-use crate::{groups::Groups, replica::Position, term_check::TermCheck};
+use crate::{groups::Groups, quorum::is_quorum, replica::Position, term_check::TermCheck};
 use futures_util::future::join_all;
 use rollcall_types::{GroupId, NodeId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -100,32 +100,5 @@ impl ReadPoints {
         }
         let applied = tokio::time::timeout_at(until, watch.wait_for(|p| p.term >= term)).await.ok()?.ok()?;
         (applied.term == term).then_some(*applied)
-    }
-}
-
-/// Whether the confirmed voters are a majority of each set.
-pub(crate) fn is_quorum(voter_sets: &[BTreeSet<NodeId>], confirmed: &BTreeSet<NodeId>) -> bool {
-    !voter_sets.is_empty()
-        && voter_sets.iter().all(|set| set.intersection(confirmed).count() * 2 > set.len() && !set.is_empty())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
-        ids.iter().copied().map(NodeId).collect()
-    }
-
-    #[test]
-    fn a_quorum_is_a_majority_of_every_half_of_the_configuration() {
-        assert!(!is_quorum(&[], &nodes(&[1])));
-        assert!(is_quorum(&[nodes(&[1])], &nodes(&[1])));
-        assert!(!is_quorum(&[nodes(&[1, 2])], &nodes(&[1])));
-        assert!(is_quorum(&[nodes(&[1, 2, 3])], &nodes(&[1, 3])));
-        // A learner or a stranger counts for nothing.
-        assert!(!is_quorum(&[nodes(&[1, 2, 3])], &nodes(&[1, 4])));
-        assert!(!is_quorum(&[nodes(&[1, 2, 3]), nodes(&[3, 4, 5])], &nodes(&[1, 3])));
-        assert!(is_quorum(&[nodes(&[1, 2, 3]), nodes(&[3, 4, 5])], &nodes(&[1, 3, 4])));
     }
 }

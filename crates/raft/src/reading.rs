@@ -2,19 +2,18 @@
 //! waits to write between the two, the second look waits for the writer, and the writer for the first look. A build with
 //! assertions refuses the second one at once, whether anybody writes or not.
 
-use crate::replica::Applied;
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::ops::Deref;
 
 /// See the module.
 pub struct Reading<'a, S> {
-    applied: RwLockReadGuard<'a, Applied<S>>,
+    applied: RwLockReadGuard<'a, S>,
     #[cfg(debug_assertions)]
     _held: held::Held,
 }
 
 impl<'a, S> Reading<'a, S> {
-    pub(crate) fn of(applied: &'a RwLock<Applied<S>>) -> Self {
+    pub(crate) fn of(applied: &'a RwLock<S>) -> Self {
         #[cfg(debug_assertions)]
         let held = held::Held::new(std::ptr::from_ref(applied).addr());
         Reading {
@@ -26,9 +25,9 @@ impl<'a, S> Reading<'a, S> {
 }
 
 impl<S> Deref for Reading<'_, S> {
-    type Target = Applied<S>;
+    type Target = S;
 
-    fn deref(&self) -> &Applied<S> {
+    fn deref(&self) -> &S {
         &self.applied
     }
 }
@@ -65,6 +64,7 @@ mod held {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::Applied;
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     #[test]

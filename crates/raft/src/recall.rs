@@ -2,11 +2,8 @@
 //! does not belong here: a running group (`group`), and what is done with the state.
 
 use crate::{
-    Replica, Stores,
-    config::FEED_AT_FIRST,
-    partition::Partition,
-    replica::AnyReplica as _,
-    stores::{Snapshots as _, StoredLog as _},
+    Replica, Stores, config::FEED_AT_FIRST, machine::Snapshots, partition::Partition, replica::AnyReplica as _,
+    stores::StoredLog as _,
 };
 use rollcall_types::{GroupId, PartitionId};
 use std::io;

@@ -114,7 +114,7 @@ impl<S: Replicated> Replica<S> {
     }
 
     /// The state, held still for the time of a look. One look at a time: see [`Reading`].
-    pub fn read(&self) -> Reading<'_, S> {
+    pub fn read(&self) -> Reading<'_, Applied<S>> {
         Reading::of(&self.applied)
     }
 

@@ -6,7 +6,11 @@
 //! openraft is compiled for the type of the log under it, which takes longer than all else in this crate. So nothing
 //! generic leads from outside to where it starts: it would be compiled once more in every crate that starts a node.
 
-use crate::{machine::Machine, network::Network, replica::AnyReplica};
+use crate::{
+    machine::{Machine, Snapshots},
+    network::Network,
+    replica::AnyReplica,
+};
 use async_trait::async_trait;
 use openraft::{
     Config, Raft,
@@ -57,22 +61,6 @@ impl<L: RaftLogStorage<TypeConfig> + Clone> StoredLog for L {
         }
         log.get_log_reader().await.try_get_log_entries(range).await
     }
-}
-
-/// The snapshots of one group. Only the newest counts.
-#[async_trait]
-pub trait Snapshots: Send + Sync + 'static {
-    /// Keeps a snapshot, durably, in place of the one before. One that covers less than what is kept is dropped.
-    ///
-    /// # Errors
-    /// When it is not kept.
-    async fn save(&self, meta: SnapshotMeta, content: Vec<u8>) -> io::Result<()>;
-
-    /// The newest snapshot, if there is one.
-    ///
-    /// # Errors
-    /// When it cannot be read.
-    async fn load(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>>;
 }
 
 impl Stores for Store {

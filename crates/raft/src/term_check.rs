@@ -1,7 +1,7 @@
 //! The term check among the other voters: one task asks each peer one message for all groups that wait, and whoever
 //! comes while a round is under way joins the next.
 
-use crate::{config::READ_TRY, groups::Groups, read_point::is_quorum};
+use crate::{config::READ_TRY, groups::Groups, quorum::is_quorum};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use prost::Message as _;

@@ -5,7 +5,8 @@ use crate::{
     bench::arguments::BenchCommand,
     management::arguments::{
         BackupArguments, ClientsArguments, DrainArguments, JoinArguments, KickArguments, LogLevelArguments,
-        PoliciesCommand, RefusalsArguments, RestoreArguments, UsersCommand, WaitArguments,
+        ManagementArguments, PoliciesCommand, RefusalsArguments, RestoreArguments, UsersCommand, WaitArguments,
+        node_name,
     },
 };
 use clap::{Args, Parser, Subcommand};
@@ -174,24 +175,6 @@ pub(crate) struct WatchArguments {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct ManagementArguments {
-    /// Any node's admin address.
-    #[arg(long, value_name = "URL", env = "ROLLCALL_ADMIN_URL", default_value = "http://127.0.0.1:8081")]
-    pub(crate) url: String,
-    #[command(flatten)]
-    pub(crate) account: AccountArguments,
-    /// On a node's own machine, in place of an account: its configuration file, whose cluster secret is the proof.
-    #[arg(long, value_name = "FILE", env = "ROLLCALL_AS_NODE")]
-    pub(crate) as_node: Option<PathBuf>,
-    /// Print JSON, one object a line.
-    #[arg(long, default_value_if("json_lines", "true", "true"))]
-    pub(crate) json: bool,
-    /// The same with a line for each node, user or policy of a list.
-    #[arg(long)]
-    pub(crate) json_lines: bool,
-}
-
-#[derive(Args, Debug)]
 pub(crate) struct InspectArguments {
     /// The directory, as in node.data_dir.
     #[arg(value_name = "DATA_DIR")]
@@ -219,15 +202,6 @@ pub(crate) struct LeaveArguments {
     pub(crate) wait: WaitArguments,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
-}
-
-/// Names need no encoding in a path.
-pub(crate) fn node_name(text: &str) -> Result<String, String> {
-    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    if text.is_empty() || !text.chars().all(fits) || text.starts_with('.') {
-        return Err("a node's name consists of A-Z a-z 0-9 . _ -".to_owned());
-    }
-    Ok(text.to_owned())
 }
 
 #[derive(Subcommand, Debug)]

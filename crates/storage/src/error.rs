@@ -171,3 +171,8 @@ impl From<SnapshotError> for io::Error {
         io::Error::new(kind, error)
     }
 }
+
+/// An error of the disk, with what was being done.
+pub(crate) fn disk(doing: &str, error: &dyn std::error::Error) -> io::Error {
+    io::Error::other(format!("{doing} failed: {error}"))
+}

@@ -4,12 +4,12 @@
 //! of the queue is the order of the log. Reading is from memory, except for entries that left it.
 
 use crate::{
-    error::CorruptLog,
+    error::{CorruptLog, disk},
     group::Group,
     queue::{Op, OpKind},
     raft_types::{Entry, LogId, TypeConfig, Vote},
     record::{self, EntryDecoder, entry_key, parse_entry_key},
-    writer::{Shared, disk},
+    writer::Shared,
 };
 use openraft::{
     OptionalSend, RaftLogReader,

@@ -6,9 +6,9 @@
 //! that the space stays bounded.
 
 use crate::{
+    error::disk,
     group::Group,
     record::{entry_key, parse_entry_key},
-    writer::disk,
 };
 use std::{collections::VecDeque, io, sync::Arc};
 

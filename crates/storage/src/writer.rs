@@ -6,6 +6,7 @@
 
 use crate::{
     config::StoreConfig,
+    error::disk,
     group::Group,
     health::Health,
     metrics::Metrics,
@@ -389,9 +390,4 @@ impl StagedGroup {
     fn tree(&self) -> io::Result<sled::Tree> {
         self.group.tree().ok_or_else(|| io::Error::other("the store is closed"))
     }
-}
-
-/// An error of the disk, with what was being done.
-pub(crate) fn disk(doing: &str, error: &dyn std::error::Error) -> io::Error {
-    io::Error::other(format!("{doing} failed: {error}"))
 }

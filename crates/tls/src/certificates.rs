@@ -4,12 +4,12 @@ use crate::{
     client::{fingerprint, read},
     entry::{CertificateFiles, Entry, LoadError, verifier},
     metrics::reloaded,
-    verifier::CurrentVerifier,
+    verifier::{CurrentVerifier, Loaded},
     watch::{FileWatch, WATCH_EVERY},
 };
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use rollcall_contracts::{ClientCertificate, FINGERPRINT_BYTES};
+use rollcall_contracts::ClientCertificate;
 use rustls::{
     ServerConfig,
     crypto::{CryptoProvider, ring},
@@ -28,15 +28,6 @@ pub struct Certificates {
     registered: Arc<Mutex<Vec<CertificateDer<'static>>>>,
     loaded: Arc<ArcSwap<Loaded>>,
     _watch: FileWatch,
-}
-
-/// All entries together.
-pub(crate) struct Loaded {
-    pub(crate) entries: Vec<Entry>,
-    /// Accepts a client of any entry's authorities; `None` when no entry has any.
-    pub(crate) any_verifier: Option<Arc<dyn ClientCertVerifier>>,
-    /// Each registered authority by itself, by its fingerprint.
-    registered: Vec<([u8; FINGERPRINT_BYTES], Arc<dyn ClientCertVerifier>)>,
 }
 
 /// A client whose handshake is done, and who may come in.

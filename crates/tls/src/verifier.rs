@@ -2,8 +2,9 @@
 //! certificate is asked for when any entry wants one, demanded when all do, and must be signed by an authority of one.
 //! Which entry it was is checked after the handshake ([`crate::Certificates::admit`]).
 
-use crate::certificates::Loaded;
+use crate::entry::Entry;
 use arc_swap::ArcSwap;
+use rollcall_contracts::FINGERPRINT_BYTES;
 use rustls::{
     DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
     client::danger::HandshakeSignatureValid,
@@ -12,6 +13,15 @@ use rustls::{
     server::danger::{ClientCertVerified, ClientCertVerifier},
 };
 use std::{fmt, sync::Arc};
+
+/// All entries together.
+pub(crate) struct Loaded {
+    pub(crate) entries: Vec<Entry>,
+    /// Accepts a client of any entry's authorities; `None` when no entry has any.
+    pub(crate) any_verifier: Option<Arc<dyn ClientCertVerifier>>,
+    /// Each registered authority by itself, by its fingerprint.
+    pub(crate) registered: Vec<([u8; FINGERPRINT_BYTES], Arc<dyn ClientCertVerifier>)>,
+}
 
 /// Asks what is loaded at the moment of each handshake.
 pub(crate) struct CurrentVerifier {

@@ -3,9 +3,9 @@
 //! of them. In the order of evaluation, so that the first match stays the first.
 
 use super::Action;
-use super::compiled::Request;
 use super::network::{Block, Network};
 use super::pattern::TextPattern;
+use super::request::Request;
 use super::rule::Rule;
 use super::topic::Beginning;
 use std::collections::BTreeMap;

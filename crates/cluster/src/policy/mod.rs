@@ -13,14 +13,16 @@ mod index;
 mod network;
 mod own;
 mod pattern;
+mod request;
 mod rule;
 mod topic;
 mod variable;
 
 pub use block::{BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CompiledBlocks};
-pub use compiled::{CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, RESERVED_TOPICS, Request};
+pub use compiled::{CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, RESERVED_TOPICS};
 pub use network::Network;
 pub use own::{AclClaim, CertificateFields, OwnRules};
+pub use request::Request;
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! One policy made ready: which requests it matches.
 
-use super::compiled::Request;
 use super::network::Network;
 use super::pattern::TextPattern;
+use super::request::Request;
 use super::topic::TopicPattern;
 use super::variable::Values;
 use super::{Action, Effect, PATTERN_BYTES_MAX, Policy, PolicyError, RESOURCES_MAX, RetainCondition};

@@ -7,7 +7,7 @@ use crate::{
     in_runtime::InRuntime,
     request_body,
     response::{json, page},
-    status::{Worker, whole},
+    worker::{Worker, whole},
 };
 use actix_http::{
     Method, Payload, Request, Response, StatusCode,

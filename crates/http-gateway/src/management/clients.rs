@@ -11,7 +11,7 @@ use crate::{
     event_access::StreamReader,
     in_runtime::InRuntime,
     parameters::{BadParameter, Parameters},
-    status::Worker,
+    worker::Worker,
 };
 use actix_http::{Request, Response};
 use bytes::Bytes;

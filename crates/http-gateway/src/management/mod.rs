@@ -37,7 +37,7 @@ use crate::{
     config::GatewayParts,
     error_response::Problem,
     request_body,
-    status::{Worker, whole},
+    worker::{Worker, whole},
 };
 use actix_http::{Method, Request, Response};
 use asker::Asker;

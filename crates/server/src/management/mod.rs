@@ -11,10 +11,8 @@ pub(crate) mod refusals;
 pub(crate) mod users;
 
 use crate::{
-    cli::{ManagementArguments, NodesArguments},
-    configuration,
-    failure::Failure,
-    output, web_client,
+    cli::NodesArguments, configuration, failure::Failure, management::arguments::ManagementArguments, output,
+    web_client,
 };
 use arguments::DrainArguments;
 use serde::{Deserialize, de::DeserializeOwned};

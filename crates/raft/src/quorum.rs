@@ -1,0 +1,31 @@
+//! What counts as a quorum, in joint configurations too.
+
+use rollcall_types::NodeId;
+use std::collections::BTreeSet;
+
+/// Whether the confirmed voters are a majority of each set.
+pub(crate) fn is_quorum(voter_sets: &[BTreeSet<NodeId>], confirmed: &BTreeSet<NodeId>) -> bool {
+    !voter_sets.is_empty()
+        && voter_sets.iter().all(|set| set.intersection(confirmed).count() * 2 > set.len() && !set.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    #[test]
+    fn a_quorum_is_a_majority_of_every_half_of_the_configuration() {
+        assert!(!is_quorum(&[], &nodes(&[1])));
+        assert!(is_quorum(&[nodes(&[1])], &nodes(&[1])));
+        assert!(!is_quorum(&[nodes(&[1, 2])], &nodes(&[1])));
+        assert!(is_quorum(&[nodes(&[1, 2, 3])], &nodes(&[1, 3])));
+        // A learner or a stranger counts for nothing.
+        assert!(!is_quorum(&[nodes(&[1, 2, 3])], &nodes(&[1, 4])));
+        assert!(!is_quorum(&[nodes(&[1, 2, 3]), nodes(&[3, 4, 5])], &nodes(&[1, 3])));
+        assert!(is_quorum(&[nodes(&[1, 2, 3]), nodes(&[3, 4, 5])], &nodes(&[1, 3, 4])));
+    }
+}
