@@ -3,7 +3,7 @@
 use crate::{
     BrokerConfig, ClosingSignal, Connection, OpenSocket,
     claims_told::ClaimsTold,
-    damping::Damping,
+    damping::FlappingLimit,
     displaced_wills::DisplacedWills,
     event_gaps::EventGaps,
     events::SessionEvents,
@@ -25,8 +25,8 @@ use crate::{
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{
-    Admission, ConnectionEnding, DeliveryTarget, EndingKind, EnhancedAuthenticator, EventProgress, InstanceLevel,
-    LeaseGate, OwnerLinks, Part, PartTaken, PeerPublisher, PresenceStore, Recorded, RouteBoard, SessionLinks,
+    Admission, CapacityLimit, ConnectionEnding, DeliveryTarget, EndingKind, EnhancedAuthenticator, EventProgress,
+    LeaseGate, NodeDelivery, OwnerLinks, PartTaken, PeerPublisher, PresenceStore, Recorded, RouteBoard, SessionLinks,
 };
 use rollcall_session::{Order, QueueMemory};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, Message};
@@ -53,9 +53,9 @@ pub struct Broker {
     pub(crate) subscriptions: Subscriptions,
     pub(crate) sessions: Arc<dyn SessionStore>,
     pub(crate) sockets: Arc<Sockets>,
-    pub(crate) damping: Damping,
-    pub(crate) takeovers: Damping,
-    pub(crate) contenders_told: Damping,
+    pub(crate) damping: FlappingLimit,
+    pub(crate) takeovers: FlappingLimit,
+    pub(crate) contenders_told: FlappingLimit,
     pub(crate) limits: InstanceLimits,
     pub(crate) suspects: Suspects,
     pub(crate) metrics: Arc<Metrics>,
@@ -113,9 +113,9 @@ impl Broker {
             subscriptions,
             sessions,
             sockets: Arc::new(Sockets::new(metrics.clone())),
-            damping: Damping::default(),
-            takeovers: Damping::default(),
-            contenders_told: Damping::default(),
+            damping: FlappingLimit::default(),
+            takeovers: FlappingLimit::default(),
+            contenders_told: FlappingLimit::default(),
             limits: InstanceLimits::default(),
             suspects: Suspects::default(),
             metrics,
@@ -169,10 +169,10 @@ impl Broker {
 
     /// How many there are of a level on this node, and how many were asked for so far, taken or not.
     #[must_use]
-    pub fn instance_use(&self, level: InstanceLevel) -> (usize, u64) {
+    pub fn instance_use(&self, level: CapacityLimit) -> (usize, u64) {
         let held = match level {
-            InstanceLevel::Connections => self.registry.online(),
-            InstanceLevel::Subscriptions => self.subscriptions.count(),
+            CapacityLimit::Connections => self.registry.online(),
+            CapacityLimit::Subscriptions => self.subscriptions.count(),
         };
         (held, self.limits.asked(level))
     }
@@ -288,10 +288,10 @@ impl ConnectionEnding for Broker {
 
 impl DeliveryTarget for Broker {
     fn deliver_local(&self, message: Arc<Message>) -> Option<Duration> {
-        self.deliver_part(message, &Part::whole()).wait
+        self.deliver_part(message, &NodeDelivery::whole()).wait
     }
 
-    fn deliver_part(&self, message: Arc<Message>, part: &Part) -> PartTaken {
+    fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> PartTaken {
         let mut slow = Slow::default();
         let unserved = self.deliver(&message, None, part, &mut slow).unserved;
         let (named, others): (Vec<_>, Vec<_>) = unserved.into_iter().partition(|group| part.groups.contains(group));

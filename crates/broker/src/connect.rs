@@ -8,11 +8,11 @@ use crate::{
     handover::{FreshClaim, Here},
     metrics::{DropReason, Metrics},
     publish::is_reserved,
-    registry::{NotEntered, Turn},
-    sessions::Wish,
+    registry::{ConnectLock, NotEntered},
+    sessions::SessionRequest,
 };
 use rollcall_contracts::{
-    Account, AuthError, ClaimError, ClaimGranted, ConnectPermission, InstanceLevel, Presented, Rated, name_tried, trace,
+    Account, AuthError, CapacityLimit, ClaimError, ClaimGranted, ConnectPermission, Presented, Rated, name_tried, trace,
 };
 use rollcall_presence::ClaimDetails;
 use rollcall_session::{ConnectRefusal, ConnectRequest, Order};
@@ -93,7 +93,7 @@ impl Broker {
         // Before anything is spent on it; what comes at the same moment is counted when it enters.
         let replaces = self.registry.connection_of(&request.client_id).is_some();
         if !replaces {
-            self.limits.ask(InstanceLevel::Connections, 1);
+            self.limits.ask(CapacityLimit::Connections, 1);
         }
         if !replaces && self.registry.online() >= self.limits.connections() {
             self.metrics.limited("connections");
@@ -120,7 +120,7 @@ impl Broker {
             self.tell_of_contenders(&client_id, peer);
             return Err(ConnectRefusal::Flapping);
         }
-        let wish = Wish::of(&request, &account, peer.ip());
+        let wish = SessionRequest::of(&request, &account, peer.ip());
         let before = self.look_before(&wish).await?;
         let granted = self.store.claim(self.details(request, &account, peer)).await.map_err(refusal)?;
         if granted.displaced.is_some() {
@@ -199,7 +199,7 @@ impl Broker {
     }
 
     /// What is known before the claim of the session that this CONNECT may resume.
-    async fn look_before(&self, wish: &Wish) -> Result<Before, ConnectRefusal> {
+    async fn look_before(&self, wish: &SessionRequest) -> Result<Before, ConnectRefusal> {
         let here = self.session_here(wish).await?;
         if wish.clean_start || (here.is_none() && !self.has_others()) {
             return Ok(Before { here, last: None, partition: PartitionId::default() });
@@ -217,7 +217,7 @@ impl Broker {
     /// The session of this node that a CONNECT may resume, with the epoch it was last served under. One of another account
     /// is neither resumed nor, where accounts are bound, discarded. One whose client is connected, on whichever
     /// node, is guarded by its claim.
-    async fn session_here(&self, wish: &Wish) -> Result<Here, ConnectRefusal> {
+    async fn session_here(&self, wish: &SessionRequest) -> Result<Here, ConnectRefusal> {
         let is_bound = self.admission.bind_account();
         if wish.clean_start && !is_bound {
             return Ok(None);
@@ -239,11 +239,11 @@ impl Broker {
     /// The session that was served under the claim before this one, here or from another node: any other is out of date.
     async fn session_to_resume(
         self: &Arc<Self>,
-        wish: &Wish,
+        wish: &SessionRequest,
         Before { here, last, partition }: Before,
         granted: &ClaimGranted,
-        turn: Turn,
-    ) -> Result<(Turn, Option<Arc<ClientSession>>), ConnectRefusal> {
+        turn: ConnectLock,
+    ) -> Result<(ConnectLock, Option<Arc<ClientSession>>), ConnectRefusal> {
         let last = last.max(granted.displaced.map(|displaced| displaced.epoch));
         match (here, last) {
             _ if wish.clean_start => {

@@ -5,7 +5,7 @@ use crate::{
     client_session::{ClientSession, Noticed},
     message_rate::MessageRate,
     metrics::Metrics,
-    standing_order::{Ordered, StandingOrder},
+    standing_order::{DisconnectOrder, Ordered},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, LeaseGate};
@@ -31,7 +31,7 @@ pub struct Connection {
     pub(crate) account: Arc<Account>,
     pub(crate) source: IpAddr,
     pub(crate) session: Arc<ClientSession>,
-    pub(crate) standing_order: StandingOrder,
+    pub(crate) standing_order: DisconnectOrder,
     pub(crate) rate: Mutex<MessageRate>,
     /// In force, in seconds; 0 = off.
     pub(crate) keep_alive_s: Mutex<u16>,
@@ -79,7 +79,7 @@ impl Connection {
             account: identity.account,
             source: identity.source,
             session: identity.session,
-            standing_order: StandingOrder::default(),
+            standing_order: DisconnectOrder::default(),
             rate: Mutex::default(),
             keep_alive_s: Mutex::new(identity.keep_alive_s),
             taken_by_number: Mutex::default(),

@@ -12,7 +12,7 @@ const COUNTED_MAX: usize = 100_000;
 
 /// Counts what each client id does, one kind of thing, in the present window.
 #[derive(Debug, Default)]
-pub(crate) struct Damping {
+pub(crate) struct FlappingLimit {
     window: Mutex<Window>,
 }
 
@@ -22,7 +22,7 @@ struct Window {
     counts: HashMap<ClientId, u32>,
 }
 
-impl Damping {
+impl FlappingLimit {
     /// May this client id do it now? If so or not, it is counted. `most` times a minute; 0 = off.
     pub(crate) fn admit(&self, client_id: &ClientId, most: u32, now: BootTime) -> bool {
         most == 0 || self.present(now, |counts| count(counts, client_id)) <= most
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn b_130_one_id_is_damped_and_others_are_not() {
-        let damping = Damping::default();
+        let damping = FlappingLimit::default();
         let (a, b) = (ClientId::new("a").unwrap(), ClientId::new("b").unwrap());
         let at = |ms: u64| BootTime(1_000_000 + ms);
         assert!(damping.admit(&a, 2, at(0)) && damping.admit(&a, 2, at(1)));
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn what_is_used_up_is_asked_without_being_counted() {
-        let damping = Damping::default();
+        let damping = FlappingLimit::default();
         let (a, now) = (ClientId::new("a").unwrap(), BootTime(1_000_000));
         assert!(!damping.is_used_up(&a, 1, now) && !damping.is_used_up(&a, 1, now));
         assert!(damping.admit(&a, 1, now));

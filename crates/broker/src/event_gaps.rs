@@ -6,7 +6,7 @@
 
 use crate::{Broker, client_session::ClientSession, events::event, pressure::Slow, subscriptions::Wanted};
 use parking_lot::Mutex;
-use rollcall_contracts::{EventsGap, MissingEvents, Part};
+use rollcall_contracts::{EventsGap, MissingEvents, NodeDelivery};
 use rollcall_session::Delivery;
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,7 +18,7 @@ impl Broker {
     /// This part of a feed was not told to anybody here. Never waits.
     pub fn events_missing(&self, missing: MissingEvents) {
         let message = Arc::new(event(EventsGap::TOPIC, self.events_gap(Some(missing))));
-        self.deliver(&message, None, &Part::plain(), &mut Slow::default());
+        self.deliver(&message, None, &NodeDelivery::plain(), &mut Slow::default());
     }
 
     fn events_gap(&self, missing: Option<MissingEvents>) -> String {
@@ -41,7 +41,7 @@ impl Broker {
         }
         let message = Arc::new(event(EventsGap::TOPIC, self.events_gap(None)));
         let now = self.lease.now();
-        let (wanted, _) = self.subscriptions.wanted(&message, None, &Part::plain());
+        let (wanted, _) = self.subscriptions.wanted(&message, None, &NodeDelivery::plain());
         for Wanted { session, qos, subscription_ids, .. } in wanted {
             if missed.contains(&session.number) {
                 let delivery = Delivery { subscription_ids, ..Delivery::new(message.clone(), qos, now) };

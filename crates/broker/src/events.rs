@@ -9,7 +9,7 @@ use crate::{
     Broker, Connection, client_session::ClientSession, metrics::DropReason, pressure::Slow, subscriptions::Granted,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{CertificateEvent, Charge, SessionEnded, SessionEvent, SubscriptionChange, Unserved};
+use rollcall_contracts::{CertificateEvent, PendingAcks, SessionEnded, SessionEvent, SubscriptionChange, Unserved};
 use rollcall_routing::hash_of_client;
 use rollcall_types::{ClientId, Home, Message, MessageProperties, QoS};
 use std::{
@@ -167,7 +167,7 @@ impl Broker {
         }
     }
 
-    async fn tell_session_event(&self, about: &ClientId, message: &Arc<Message>) -> Charge {
+    async fn tell_session_event(&self, about: &ClientId, message: &Arc<Message>) -> PendingAcks {
         let spread = self.peers.spread_about(&message.topic, about);
         let mut slow = Slow::of_all();
         let unserved = self.deliver(message, None, &spread.here, &mut slow).unserved;

@@ -30,9 +30,9 @@ use crate::{
     handover_search::{ANSWER_WITHIN, Answer, Found, Sought, ask, search},
     handover_wire::{Reply, Request},
     metrics::DropReason,
-    registry::Turn,
+    registry::ConnectLock,
     session_store::SessionsUnavailable,
-    sessions::Wish,
+    sessions::SessionRequest,
 };
 use futures_util::future::join_all;
 use rollcall_contracts::{ClaimGranted, EVENTS_ROOT, SessionLinks};
@@ -98,12 +98,12 @@ impl Broker {
     /// has it. The turn comes back with it.
     pub(crate) async fn fetch_session(
         self: &Arc<Self>,
-        wish: &Wish,
+        wish: &SessionRequest,
         here: Here,
         (last, partition): (Epoch, PartitionId),
         granted: &ClaimGranted,
-        turn: Turn,
-    ) -> Result<(Turn, Option<Arc<ClientSession>>), ConnectRefusal> {
+        turn: ConnectLock,
+    ) -> Result<(ConnectLock, Option<Arc<ClientSession>>), ConnectRefusal> {
         let sought = Sought {
             client_id: wish.client_id.clone(),
             username: wish.username.clone(),

@@ -81,7 +81,7 @@ pub use held_claim::HeldClaim;
 pub use memory_sessions::MemorySessions;
 pub use metrics::describe_metrics;
 pub use peer::Peer;
-pub use published::{FirstSteps, LaterVerdict, Published};
+pub use published::{BeforeDelivery, LaterVerdict, Published};
 pub use reconcile::Reconciled;
 pub use refusals::Refused;
 pub use session_store::{DetachedSession, NotKept, SessionStore, SessionsUnavailable};

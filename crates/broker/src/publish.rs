@@ -6,12 +6,12 @@ use crate::{
     metrics::DropReason,
     point_to_point,
     pressure::Slow,
-    published::{FirstSteps, LaterVerdict, Published},
+    published::{BeforeDelivery, LaterVerdict, Published},
     redispatch::not_here,
     slowed::wait_ms,
     subscriptions::Wanted,
 };
-use rollcall_contracts::{Account, Asked, Charge, EVENTS_ROOT, Part};
+use rollcall_contracts::{Account, Asked, EVENTS_ROOT, NodeDelivery, PendingAcks};
 use rollcall_routing::hash_of_client;
 use rollcall_session::{ClientLimit, Delivery, Offered, PublishVerdict, QueueLimits, Receipt};
 use rollcall_types::{BootTime, ClientId, Incarnation, Message, QoS};
@@ -117,7 +117,9 @@ impl Broker {
     ) -> Published {
         if point_to_point::target(&message.topic).is_some() || (message.retain && acknowledged) {
             let (broker, from, message) = (self.clone(), from.clone(), message.clone());
-            return Published::First(FirstSteps(Box::pin(async move { broker.publish_first(&from, &message).await })));
+            return Published::First(BeforeDelivery(Box::pin(
+                async move { broker.publish_first(&from, &message).await },
+            )));
         }
         if message.retain {
             self.retain_soon(message);
@@ -218,11 +220,11 @@ impl Broker {
         let mut queued = self.peers.clone().publish(message.clone(), spread);
         let (broker, message, incarnation) = (self.clone(), message.clone(), from.incarnation());
         let here = TakenHere { matched, unserved, client_hash, eased };
-        let follow = move |charge: Charge| broker.after(charge, here, message, incarnation);
+        let follow = move |charge: PendingAcks| broker.after(charge, here, message, incarnation);
         // Most of the time there is room, and nothing to wait for.
         match Pin::new(&mut queued).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(charge) => follow(charge),
-            Poll::Pending => Published::First(FirstSteps(Box::pin(async move { follow(queued.await) }))),
+            Poll::Pending => Published::First(BeforeDelivery(Box::pin(async move { follow(queued.await) }))),
         }
     }
 
@@ -246,7 +248,7 @@ impl Broker {
     /// The other nodes have the message in their queues, and shared groups that nobody served yet go on to other nodes.
     fn after(
         self: Arc<Self>,
-        charge: Charge,
+        charge: PendingAcks,
         here: TakenHere,
         message: Arc<Message>,
         incarnation: Incarnation,
@@ -318,7 +320,7 @@ impl Broker {
         &self,
         message: &Arc<Message>,
         from: Option<&ClientSession>,
-        part: &Part,
+        part: &NodeDelivery,
         slow: &mut Slow,
     ) -> Delivered {
         let (wanted, matched) = self.subscriptions.wanted(message, from, part);

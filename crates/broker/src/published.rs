@@ -18,13 +18,13 @@ pub enum Published {
     Later(LaterVerdict),
     /// It is to be retained before anybody gets it, or its receiver has to be looked up. Nothing that the client publishes
     /// after it may be handed on before this resolves, to `Now` or `Later`.
-    First(FirstSteps),
+    First(BeforeDelivery),
 }
 
 /// What a publish waits for before it is handed on.
-pub struct FirstSteps(pub(crate) Pin<Box<dyn Future<Output = Published> + Send>>);
+pub struct BeforeDelivery(pub(crate) Pin<Box<dyn Future<Output = Published> + Send>>);
 
-impl Future for FirstSteps {
+impl Future for BeforeDelivery {
     type Output = Published;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Published> {
@@ -32,7 +32,7 @@ impl Future for FirstSteps {
     }
 }
 
-impl fmt::Debug for FirstSteps {
+impl fmt::Debug for BeforeDelivery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("FirstSteps")
     }

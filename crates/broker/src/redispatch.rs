@@ -6,7 +6,7 @@
 
 use crate::{Broker, client_session::ClientSession, metrics::DropReason, pressure::Slow, subscriptions::Wanted};
 use parking_lot::Mutex;
-use rollcall_contracts::{Part, Spread, Unserved};
+use rollcall_contracts::{FanOut, NodeDelivery, Unserved};
 use rollcall_session::Delivery;
 use rollcall_types::{BootTime, Home, Message, QoS};
 use std::{collections::BTreeSet, fmt, sync::Arc};
@@ -106,8 +106,9 @@ impl Broker {
             let failed = match home {
                 Home::Here => !self.queue_for_member(message, (group, *client_hash), 0, self.lease.now(), &mut slow),
                 Home::Peer(node) => {
-                    let part = Part { groups: vec![group.clone()], client_hash: *client_hash, ..Part::none() };
-                    let spread = Spread { here: Part::none(), peers: vec![(node, part)], view: None };
+                    let part =
+                        NodeDelivery { groups: vec![group.clone()], client_hash: *client_hash, ..NodeDelivery::none() };
+                    let spread = FanOut { here: NodeDelivery::none(), peers: vec![(node, part)], view: None };
                     !self.peers.clone().publish(message.clone(), spread).await.taken.await.is_empty()
                 }
             };

@@ -74,7 +74,11 @@ impl Registry {
     }
 
     /// Waits for the turn of this CONNECT. Dropping the future gives the turn up.
-    pub(crate) async fn take_turn(self: &Arc<Self>, client_id: &ClientId, most: usize) -> Result<Turn, TooManyWait> {
+    pub(crate) async fn take_turn(
+        self: &Arc<Self>,
+        client_id: &ClientId,
+        most: usize,
+    ) -> Result<ConnectLock, TooManyWait> {
         loop {
             let waiting = {
                 let mut shard = self.shard(client_id).lock();
@@ -82,7 +86,7 @@ impl Registry {
                 match &mut slot.connecting {
                     None => {
                         slot.connecting = Some(Box::default());
-                        return Ok(Turn::new(self.clone(), client_id.clone()));
+                        return Ok(ConnectLock::new(self.clone(), client_id.clone()));
                     }
                     Some(connecting) => {
                         connecting.waiting.retain(|next| !next.is_closed());
@@ -120,7 +124,7 @@ impl Registry {
         };
         if let Some(next) = next {
             // Nobody there any more: the turn comes back inside the error and is dropped, which passes it on.
-            drop(next.send(Turn::new(self.clone(), client_id.clone())));
+            drop(next.send(ConnectLock::new(self.clone(), client_id.clone())));
         }
     }
 
@@ -221,7 +225,7 @@ impl Registry {
 
 /// The right to claim one client id on this node. Dropping it passes it on.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct ConnectLock {
     registry: Arc<Registry>,
     client_id: ClientId,
 }
@@ -230,7 +234,7 @@ pub(crate) struct Turn {
 #[derive(Debug, Default)]
 pub(crate) struct Connecting {
     /// Who comes next. A receiver that has gone drops the turn sent to it, which passes it on.
-    pub(crate) waiting: VecDeque<oneshot::Sender<Turn>>,
+    pub(crate) waiting: VecDeque<oneshot::Sender<ConnectLock>>,
     /// The highest epoch that was ended while the claim was under way.
     pub(crate) ended: Option<Epoch>,
 }
@@ -244,9 +248,9 @@ pub(crate) enum NotEntered {
     TooMany,
 }
 
-impl Turn {
+impl ConnectLock {
     pub(crate) fn new(registry: Arc<Registry>, client_id: ClientId) -> Self {
-        Turn { registry, client_id }
+        ConnectLock { registry, client_id }
     }
 
     /// Enters the connection into the slot, where there are at most so many; gives back the one it displaces.
@@ -259,7 +263,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for ConnectLock {
     fn drop(&mut self) {
         self.registry.pass_on(&self.client_id);
     }

@@ -8,10 +8,10 @@ use crate::{
     metrics::DropReason,
     pressure::Slow,
     redispatch::not_here,
-    retained_serving::{Asked, Wish},
+    retained_serving::{Asked, RetainedRequest},
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Part, RetainError, RetainedStore, Unserved};
+use rollcall_contracts::{NodeDelivery, RetainError, RetainedStore, Unserved};
 use rollcall_routing::hash_of_client;
 use rollcall_session::{PublishVerdict, RequestedSubscription};
 use rollcall_types::{ClientId, Message};
@@ -81,8 +81,8 @@ impl Broker {
             }
             self.hold_back(connection);
             let seat = self.retained.seats.clone().try_acquire_owned().ok();
-            let wish = seat.map(|seat| Wish::new(connection.clone(), seat, filter, qos, subscription_id));
-            if wish.is_none_or(|wish| self.retained.asked.try_send(Asked::Wish(Box::new(wish))).is_err()) {
+            let wish = seat.map(|seat| RetainedRequest::new(connection.clone(), seat, filter, qos, subscription_id));
+            if wish.is_none_or(|wish| self.retained.asked.try_send(Asked::RetainedRequest(Box::new(wish))).is_err()) {
                 self.metrics.dropped(DropReason::RetainedUnavailable);
                 self.let_go(connection);
             }
@@ -113,7 +113,7 @@ impl Broker {
         // Every node tells it by itself, and a client has one will at a time.
         let id = client_hash.max(1);
         if !for_all {
-            self.deliver(message, None, &Part { id, ..Part::plain() }, &mut Slow::default());
+            self.deliver(message, None, &NodeDelivery { id, ..NodeDelivery::plain() }, &mut Slow::default());
             return;
         }
         if message.retain {

@@ -50,13 +50,13 @@ const PAUSE_MAX: Duration = Duration::from_millis(640);
 /// What is asked of who serves.
 pub(crate) enum Asked {
     /// A subscription is to get what is retained.
-    Wish(Box<Wish>),
+    RetainedRequest(Box<RetainedRequest>),
     /// Live messages of the session wait from now on.
     HeldBack(Arc<Connection>),
 }
 
 /// A subscription that is to get what is retained.
-pub(crate) struct Wish {
+pub(crate) struct RetainedRequest {
     connection: Arc<Connection>,
     filter: String,
     qos: QoS,
@@ -76,25 +76,25 @@ pub(crate) struct Wish {
 /// What follows a page, or the attempt to read one.
 enum After {
     /// The next page.
-    Again(Box<Wish>),
+    Again(Box<RetainedRequest>),
     /// A pause first.
-    Rest(Box<Wish>),
+    Rest(Box<RetainedRequest>),
     /// There is no more, or nobody who wants it.
-    Over(Box<Wish>),
+    Over(Box<RetainedRequest>),
 }
 
 /// Who is served, and who waits.
 #[derive(Default)]
 struct Desk {
     /// The other subscriptions of each connection that one is served for, by its number.
-    behind: HashMap<u64, VecDeque<Box<Wish>>>,
-    ready: VecDeque<Box<Wish>>,
+    behind: HashMap<u64, VecDeque<Box<RetainedRequest>>>,
+    ready: VecDeque<Box<RetainedRequest>>,
     held_back: VecDeque<(Instant, Arc<Connection>)>,
     reading: JoinSet<After>,
-    resting: JoinSet<Box<Wish>>,
+    resting: JoinSet<Box<RetainedRequest>>,
 }
 
-impl Wish {
+impl RetainedRequest {
     pub(crate) fn new(
         connection: Arc<Connection>,
         seat: OwnedSemaphorePermit,
@@ -102,7 +102,7 @@ impl Wish {
         qos: QoS,
         subscription_id: Option<NonZeroU32>,
     ) -> Self {
-        Wish {
+        RetainedRequest {
             connection,
             filter,
             qos,
@@ -155,7 +155,7 @@ impl Broker {
             let released_at = desk.held_back.front().map(|(at, _)| *at);
             tokio::select! {
                 asked = waiting.recv() => match asked {
-                    Some(Asked::Wish(wish)) => self.take_wish(&mut desk, wish),
+                    Some(Asked::RetainedRequest(wish)) => self.take_wish(&mut desk, wish),
                     Some(Asked::HeldBack(connection)) => {
                         desk.held_back.push_back((Instant::now() + HELD_BACK_MAX, connection));
                         if desk.held_back.len() > HELD_BACK_SESSIONS_MAX {
@@ -178,7 +178,7 @@ impl Broker {
         }
     }
 
-    fn take_wish(&self, desk: &mut Desk, wish: Box<Wish>) {
+    fn take_wish(&self, desk: &mut Desk, wish: Box<RetainedRequest>) {
         match desk.behind.get_mut(&wish.connection.number) {
             Some(behind) if behind.len() >= OF_CONNECTION_MAX => {
                 self.metrics.dropped(DropReason::RetainedUnavailable);
@@ -193,7 +193,7 @@ impl Broker {
     }
 
     /// A subscription is served: live messages wait for it no more, and the next one of the same connection follows.
-    fn next_of_connection(&self, desk: &mut Desk, served: &Wish) {
+    fn next_of_connection(&self, desk: &mut Desk, served: &RetainedRequest) {
         self.let_go(&served.connection);
         let number = served.connection.number;
         match desk.behind.get_mut(&number).and_then(VecDeque::pop_front) {
@@ -215,7 +215,7 @@ impl Broker {
         (0..dropped).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
     }
 
-    async fn serve_page(self: Arc<Self>, wish: Box<Wish>) -> After {
+    async fn serve_page(self: Arc<Self>, wish: Box<RetainedRequest>) -> After {
         let Some(store) = self.retained.store.get() else { return After::Over(wish) };
         let session = wish.connection.session.clone();
         if wish.is_over() {
@@ -241,7 +241,7 @@ impl Broker {
         after
     }
 
-    fn queue_page(&self, page: RetainedPage, mut wish: Box<Wish>) -> After {
+    fn queue_page(&self, page: RetainedPage, mut wish: Box<RetainedRequest>) -> After {
         if page.messages.is_empty() {
             wish.progresses();
         }
@@ -276,7 +276,7 @@ impl Broker {
     /// False when there is no room for the message now, or it may come live.
     fn queue_retained(
         &self,
-        wish: &mut Wish,
+        wish: &mut RetainedRequest,
         message: &Arc<Message>,
         kept_ago: Option<Duration>,
     ) -> Result<bool, Over> {
@@ -312,12 +312,12 @@ impl Broker {
         })
     }
 
-    fn has_room_for_retained(&self, wish: &Wish) -> bool {
+    fn has_room_for_retained(&self, wish: &RetainedRequest) -> bool {
         let session = &wish.connection.session;
         session.has_room_for_retained(self.queue_limits()) && !(session.is_heavy() && self.is_memory_full())
     }
 
-    fn rest_or_give_up(&self, wish: Box<Wish>) -> After {
+    fn rest_or_give_up(&self, wish: Box<RetainedRequest>) -> After {
         if wish.is_given_up() {
             self.metrics.dropped(DropReason::RetainedUnavailable);
             return After::Over(wish);
@@ -326,7 +326,7 @@ impl Broker {
     }
 
     /// Returns when it is worth another try.
-    async fn rest(self: Arc<Self>, mut wish: Box<Wish>) -> Box<Wish> {
+    async fn rest(self: Arc<Self>, mut wish: Box<RetainedRequest>) -> Box<RetainedRequest> {
         loop {
             sleep(wish.pause).await;
             wish.pause = (2 * wish.pause).min(PAUSE_MAX);

@@ -22,7 +22,7 @@ const SWEEP_MAX: usize = 10_000;
 const ENDED_AT_ONCE: usize = 256;
 
 /// What a CONNECT asks of the sessions.
-pub(crate) struct Wish {
+pub(crate) struct SessionRequest {
     pub(crate) client_id: ClientId,
     pub(crate) username: Arc<str>,
     pub(crate) identity: SessionIdentity,
@@ -30,9 +30,9 @@ pub(crate) struct Wish {
     pub(crate) terms: LinkTerms,
 }
 
-impl Wish {
+impl SessionRequest {
     pub(crate) fn of(request: &ConnectRequest, account: &Arc<Account>, source: IpAddr) -> Self {
-        Wish {
+        SessionRequest {
             client_id: request.client_id.clone(),
             username: Arc::from(&*account.username),
             identity: SessionIdentity { account: account.clone(), source },
@@ -58,7 +58,7 @@ impl Broker {
     /// when it was there.
     pub(crate) fn session_for(
         &self,
-        wish: Wish,
+        wish: SessionRequest,
         resume: Option<Arc<ClientSession>>,
         connection: u64,
         served: Served,

@@ -1,6 +1,6 @@
 //! Counts of open sockets, room for new ones, and the signal that ends those that hold no claim yet.
 
-use crate::{metrics::Metrics, waiting_room::WaitingRoom};
+use crate::{metrics::Metrics, waiting_room::PendingSockets};
 use parking_lot::Mutex;
 use rollcall_types::BootTime;
 use std::{
@@ -24,7 +24,7 @@ const REPRIEVES: u8 = 2;
 pub(crate) struct Sockets {
     open: AtomicUsize,
     pending: AtomicUsize,
-    waiting_room: Mutex<WaitingRoom>,
+    waiting_room: Mutex<PendingSockets>,
     fewer: Notify,
     closing: watch::Sender<u64>,
     metrics: Arc<Metrics>,

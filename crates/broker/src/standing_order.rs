@@ -10,7 +10,7 @@ use std::{
 
 /// Given by anybody, looked at by the one task of the connection.
 #[derive(Debug, Default)]
-pub(crate) struct StandingOrder {
+pub(crate) struct DisconnectOrder {
     /// An order to end is in: nothing but the close may be sent from now on.
     ended: AtomicBool,
     inner: Mutex<Inner>,
@@ -34,7 +34,7 @@ pub(crate) enum Ordered {
     KeepAlive(u16),
 }
 
-impl StandingOrder {
+impl DisconnectOrder {
     /// Gives the order to end. The first one counts, except that a lost lease silences any other. False when the
     /// connection had ended or was ordered to before.
     pub(crate) fn give(&self, order: Order) -> bool {
@@ -107,13 +107,13 @@ impl StandingOrder {
 mod tests {
     use super::*;
 
-    fn poll(order: &StandingOrder) -> Poll<Ordered> {
+    fn poll(order: &DisconnectOrder) -> Poll<Ordered> {
         order.poll(&mut Context::from_waker(Waker::noop()))
     }
 
     #[test]
     fn the_first_order_stands_and_a_lost_lease_silences_it() {
-        let order = StandingOrder::default();
+        let order = DisconnectOrder::default();
         assert_eq!((poll(&order), order.is_ended()), (Poll::Pending, false));
         assert!(order.give(Order::Takeover));
         assert!(order.is_ended());
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn another_keep_alive_is_told_once_and_behind_an_end() {
-        let order = StandingOrder::default();
+        let order = DisconnectOrder::default();
         order.change_keep_alive(60);
         order.change_keep_alive(90);
         assert!(!order.is_ended());
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_closed_connection_takes_no_order() {
-        let order = StandingOrder::default();
+        let order = DisconnectOrder::default();
         order.close();
         assert!(!order.give(Order::Kick));
         assert!(order.is_ended());

@@ -6,7 +6,7 @@ use crate::{
     slowed::wait_ms,
     subscriptions::{Granted, Most, NotAdded},
 };
-use rollcall_contracts::{InstanceLevel, Rated, SubscriptionChange};
+use rollcall_contracts::{CapacityLimit, Rated, SubscriptionChange};
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer, UnsubscribeAnswer};
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -29,7 +29,7 @@ impl Broker {
     ) -> Subscribed {
         let access_version = self.admission.access_version();
         let over_rate = self.admission.admit(Rated::Subscribes).is_err().then_some(ReasonCode::QuotaExceeded);
-        self.limits.ask(InstanceLevel::Subscriptions, filters.len());
+        self.limits.ask(CapacityLimit::Subscriptions, filters.len());
         let most = Most { of_client: self.config.client_filters, in_all: self.limits.subscriptions() };
         let answer = |(requested, refused): &(RequestedSubscription, Option<ReasonCode>)| {
             let refused = refused.or(over_rate).or_else(|| self.refuse_subscription(connection, requested));

@@ -9,7 +9,7 @@ use crate::{
     shared::{Groups, Joined},
 };
 use parking_lot::RwLock;
-use rollcall_contracts::{Announced, EVENTS_ROOT, Part, RouteBoard, client_of_event};
+use rollcall_contracts::{Announced, EVENTS_ROOT, NodeDelivery, RouteBoard, client_of_event};
 use rollcall_routing::{Added, Affinity, Strategy, SubscriptionTable, split_shared};
 use rollcall_session::RequestedSubscription;
 use rollcall_types::{Message, QoS};
@@ -239,7 +239,12 @@ impl Subscriptions {
     /// The sessions that want a part of a message, each once, in order of their numbers; then one of each shared
     /// subscription. And whether any subscription matched, that of a publisher who wants nothing of its own among them.
     /// Of an event, the member is that of the client which it is about.
-    pub(crate) fn wanted(&self, message: &Message, from: Option<&ClientSession>, part: &Part) -> (Vec<Wanted>, bool) {
+    pub(crate) fn wanted(
+        &self,
+        message: &Message,
+        from: Option<&ClientSession>,
+        part: &NodeDelivery,
+    ) -> (Vec<Wanted>, bool) {
         let topic = message.topic.as_str();
         let about = LazyCell::new(|| affinity_of(message));
         let inner = self.inner.read();

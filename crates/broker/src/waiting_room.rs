@@ -15,7 +15,7 @@ const ASKED_AT_ONCE: usize = 64;
 
 /// The sockets that wait, by the order in which they began to.
 #[derive(Default)]
-pub(crate) struct WaitingRoom {
+pub(crate) struct PendingSockets {
     waiting: BTreeMap<u64, Waiting>,
     next: u64,
     asked: usize,
@@ -27,8 +27,8 @@ struct Waiting {
     asked: bool,
 }
 
-impl WaitingRoom {
-    /// A socket begins to wait for its client. Returns its place, for [`WaitingRoom::leave`].
+impl PendingSockets {
+    /// A socket begins to wait for its client. Returns its place, for [`PendingSockets::leave`].
     pub(crate) fn enter(&mut self, since: BootTime, ask: Arc<Notify>) -> u64 {
         let place = self.next;
         self.next += 1;
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn those_that_waited_longest_are_asked_and_new_ones_are_left_in_peace() {
-        let mut room = WaitingRoom::default();
+        let mut room = PendingSockets::default();
         let asks: Vec<_> = (0..3).map(|_| Arc::new(Notify::new())).collect();
         let places: Vec<_> =
             asks.iter().zip([0, 0, 150]).map(|(ask, at)| room.enter(BootTime(at), ask.clone())).collect();
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn a_crowd_is_asked_in_small_parts() {
-        let mut room = WaitingRoom::default();
+        let mut room = PendingSockets::default();
         let asks: Vec<_> = (0..2 * ASKED_AT_ONCE).map(|_| Arc::new(Notify::new())).collect();
         for ask in &asks {
             room.enter(BootTime(0), ask.clone());

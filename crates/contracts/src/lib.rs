@@ -66,16 +66,18 @@ pub use membership::{LeaveError, MemberView, Membership, PartitionView};
 pub use mesh::{CallError, PeerCall, PeerHandler, PeerLinks};
 pub use presence_feeds::{FeedBatch, FeedError, FeedsKnown, PresenceFeeds};
 pub use presence_questions::{
-    ClientsPage, ClientsQuestion, KnownClient, ListedClient, PresenceAnswer, PresenceQuestions,
+    ClientsPage, ClientsQuestion, KnownClient, ListedClient, PresenceAnswer, PresenceQueries,
 };
 pub use presence_store::{
     ClaimError, ClaimGranted, ClaimKnown, ConnectionEnding, EndingKind, KeepAliveRecorded, PresenceStore, Recorded,
     StatusAnswer, StatusError, StatusInbox,
 };
-pub use publish::{Charge, DeliveryTarget, OwnerLinks, Part, PartTaken, PeerPublisher, Queueing, Spread, Unserved};
+pub use publish::{
+    DeliveryTarget, FanOut, NodeDelivery, OwnerLinks, PartTaken, PeerPublisher, PendingAcks, Queueing, Unserved,
+};
 pub use quota_seat::{
-    InstanceLevel, InstanceRate, LevelUse, LimitView, OfLevels, OfRates, QuotaBoard, QuotaGranted, QuotaPart,
-    QuotaSeat, QuotaUse, QuotaView,
+    CapacityLimit, InstanceRate, LevelUse, LimitView, OfCapacities, OfRates, QuotaBoard, QuotaGranted, QuotaPart,
+    QuotaShare, QuotaUse, QuotaView,
 };
 pub use refusals::{REFUSALS_KEPT, Refusal, Refusals, RefusalsFound};
 pub use retained_store::{RetainError, RetainedPage, RetainedPlace, RetainedReadError, RetainedStore};

@@ -58,7 +58,7 @@ pub trait PeerLinks: Send + Sync + 'static {
         deadline: Duration,
     ) -> Result<Bytes, CallError>;
 
-    /// Whether calls to the peer have a way, as far as is known: a link of this node, or one over a common node.
+    /// Whether calls to the peer have a way, as far as is known: a link of this node, or one over a relay.
     fn is_reached(&self, peer: NodeId) -> bool;
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Asked from any node.
 #[async_trait]
-pub trait PresenceQuestions: Send + Sync + 'static {
+pub trait PresenceQueries: Send + Sync + 'static {
     /// Which of these are online? One read point for each partition concerned; answers in the order asked, duplicates
     /// included.
     async fn statuses(&self, client_ids: Vec<ClientId>) -> Result<Vec<StatusAnswer>, StatusError>;
@@ -44,7 +44,7 @@ pub struct KnownClient {
     pub last_end: Option<Offline>,
 }
 
-/// The answer to [`PresenceQuestions::presence`].
+/// The answer to [`PresenceQueries::presence`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PresenceAnswer {
     /// The client's partition.

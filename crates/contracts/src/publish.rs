@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, fmt, pin::Pin, sync::Arc, time::Duration};
 
 /// What of a message one node delivers. A shared group is named by its whole filter, `$share/group/filter`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Part {
+pub struct NodeDelivery {
     /// Its plain subscribers get the message.
     pub plain: bool,
     /// Shared groups it was chosen for: one of its members gets the message.
@@ -22,23 +22,23 @@ pub struct Part {
     pub id: u64,
 }
 
-impl Part {
+impl NodeDelivery {
     /// Everybody, every group.
     #[must_use]
     pub const fn whole() -> Self {
-        Part { plain: true, groups: Vec::new(), except: Some(Vec::new()), client_hash: 0, id: 0 }
+        NodeDelivery { plain: true, groups: Vec::new(), except: Some(Vec::new()), client_hash: 0, id: 0 }
     }
 
     /// Plain subscribers, no group.
     #[must_use]
     pub const fn plain() -> Self {
-        Part { plain: true, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
+        NodeDelivery { plain: true, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
     }
 
     /// Nobody.
     #[must_use]
     pub const fn none() -> Self {
-        Part { plain: false, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
+        NodeDelivery { plain: false, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
     }
 
     /// Whether a group is served.
@@ -51,21 +51,21 @@ impl Part {
 
 /// Who gets a message: a node for each shared group, every node for its plain subscribers.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Spread {
+pub struct FanOut {
     /// What this node delivers.
-    pub here: Part,
+    pub here: NodeDelivery,
     /// The other nodes that deliver anything.
-    pub peers: Vec<(NodeId, Part)>,
+    pub peers: Vec<(NodeId, NodeDelivery)>,
     /// What was known of the others when this was decided: those that come to want it until it is queued get it, too.
     /// `None`: this is all.
     pub view: Option<u64>,
 }
 
-impl Spread {
+impl FanOut {
     /// There is nobody else.
     #[must_use]
     pub const fn here() -> Self {
-        Spread { here: Part::whole(), peers: Vec::new(), view: None }
+        FanOut { here: NodeDelivery::whole(), peers: Vec::new(), view: None }
     }
 
     /// The same message in all its parts.
@@ -84,45 +84,45 @@ pub struct Unserved {
     pub group: Arc<str>,
     /// Nodes that could not.
     pub tried: BTreeSet<Home>,
-    /// As in [`Part`].
+    /// As in [`NodeDelivery`].
     pub client_hash: u64,
 }
 
 /// Downward call: hands a message to the other nodes. Implemented over the mesh. What one caller hands over reaches
 /// each peer in that order.
 pub trait PeerPublisher: Send + Sync + 'static {
-    /// Decides who gets a message with this topic, of a client with this hash (see [`Part`]). Whatever was announced
+    /// Decides who gets a message with this topic, of a client with this hash (see [`NodeDelivery`]). Whatever was announced
     /// before this call is regarded.
-    fn spread(&self, topic: &str, client_hash: u64) -> Spread;
+    fn spread(&self, topic: &str, client_hash: u64) -> FanOut;
 
     /// The same for what is about one client: as long as nodes know of the same members, each of them chooses the same
     /// node for a shared group, so that its members get what concerns one client in order.
-    fn spread_about(&self, topic: &str, about: &ClientId) -> Spread;
+    fn spread_about(&self, topic: &str, about: &ClientId) -> FanOut;
 
     /// Chooses another node for a message that nobody has taken; `None` when there is none.
     fn choose_again(&self, unserved: &Unserved) -> Option<Home>;
 
     /// Sends to the peers of a spread, in order per peer. Never blocks: what does not fit in a peer's bounded queue is
     /// dropped and counted (QoS 0).
-    fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, Part)>);
+    fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>);
 
     /// The same for what must not be lost (QoS 1 and 2): resolves once the message has its place in the queue of every
     /// peer of the spread, which is the back-pressure to the publisher; and of those that came to want it meanwhile.
     /// Whoever hands over the next message of the same publisher awaits this first, so that the order is kept, and
-    /// acknowledges once [`Charge::taken`] has come.
-    fn publish(self: Arc<Self>, message: Arc<Message>, spread: Spread) -> Queueing;
+    /// acknowledges once [`PendingAcks::taken`] has come.
+    fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> Queueing;
 
     /// True when a spread concerns no other node, and none came to want the message since it was decided: then there is
     /// nothing to [`publish`](PeerPublisher::publish), and whoever asks is spared the wait.
-    fn concerns_nobody(&self, spread: &Spread) -> bool;
+    fn concerns_nobody(&self, spread: &FanOut) -> bool;
 }
 
 /// Comes when a message has its place in every queue: most of the time at once.
-pub type Queueing = Either<Ready<Charge>, Pin<Box<dyn Future<Output = Charge> + Send>>>;
+pub type Queueing = Either<Ready<PendingAcks>, Pin<Box<dyn Future<Output = PendingAcks> + Send>>>;
 
 /// A message on its way to the other nodes.
 #[must_use = "the publisher is answered once the message is taken"]
-pub struct Charge {
+pub struct PendingAcks {
     /// Nodes it was to be queued for.
     pub nodes: usize,
     /// Comes when each of them has taken charge, or is live no more: with the groups that one of them was chosen for and
@@ -131,10 +131,10 @@ pub struct Charge {
     pub taken: Pin<Box<dyn Future<Output = Vec<Unserved>> + Send>>,
 }
 
-impl Charge {
+impl PendingAcks {
     /// Nobody else is concerned.
     pub fn none() -> Self {
-        Charge { nodes: 0, taken: Box::pin(ready(Vec::new())) }
+        PendingAcks { nodes: 0, taken: Box::pin(ready(Vec::new())) }
     }
 
     /// It has its place in every queue.
@@ -143,7 +143,7 @@ impl Charge {
     }
 }
 
-impl fmt::Debug for Charge {
+impl fmt::Debug for PendingAcks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Charge").field("nodes", &self.nodes).finish_non_exhaustive()
     }
@@ -193,5 +193,5 @@ pub trait DeliveryTarget: Send + Sync + 'static {
     fn deliver_local(&self, message: Arc<Message>) -> Option<Duration>;
 
     /// Delivers a part of a message, which other nodes have the rest of. Never blocks.
-    fn deliver_part(&self, message: Arc<Message>, part: &Part) -> PartTaken;
+    fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> PartTaken;
 }

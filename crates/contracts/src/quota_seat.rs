@@ -50,29 +50,29 @@ pub type OfRates<T> = [T; InstanceRate::ALL.len()];
 
 /// What the instance may have only so many of at a time, whichever nodes they are at.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum InstanceLevel {
+pub enum CapacityLimit {
     /// Clients that are connected.
     Connections,
     /// Subscriptions of sessions.
     Subscriptions,
 }
 
-impl InstanceLevel {
+impl CapacityLimit {
     /// All of them, in the order in which they travel.
-    pub const ALL: [InstanceLevel; 2] = [InstanceLevel::Connections, InstanceLevel::Subscriptions];
+    pub const ALL: [CapacityLimit; 2] = [CapacityLimit::Connections, CapacityLimit::Subscriptions];
 
     /// The name in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            InstanceLevel::Connections => "connections",
-            InstanceLevel::Subscriptions => "subscriptions",
+            CapacityLimit::Connections => "connections",
+            CapacityLimit::Subscriptions => "subscriptions",
         }
     }
 }
 
-/// One of each level, in the order of [`InstanceLevel::ALL`].
-pub type OfLevels<T> = [T; InstanceLevel::ALL.len()];
+/// One of each level, in the order of [`CapacityLimit::ALL`].
+pub type OfCapacities<T> = [T; CapacityLimit::ALL.len()];
 
 /// What a heartbeat says of a level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -100,31 +100,31 @@ pub struct QuotaGranted {
     /// What this node may admit of each rate from now on; `None` where the leader knows no limit.
     pub rates: OfRates<Option<u32>>,
     /// How many this node may have of each level from now on; `None` where the leader knows no limit.
-    pub at_a_time: OfLevels<Option<u32>>,
+    pub at_a_time: OfCapacities<Option<u32>>,
     /// What every node has of each rate, to be shown.
     pub parts: OfRates<Vec<QuotaPart>>,
     /// The same of each level, whether it has a limit or not.
-    pub level_parts: OfLevels<Vec<QuotaPart>>,
+    pub level_parts: OfCapacities<Vec<QuotaPart>>,
 }
 
 /// The node's part, implemented by `node`.
-pub trait QuotaSeat: Send + Sync + 'static {
+pub trait QuotaShare: Send + Sync + 'static {
     /// What the next heartbeat says of each rate; `None` where this node knows no limit. Until that heartbeat is answered,
     /// or given up, the rate in use does not grow.
-    fn said(&self) -> OfRates<Option<QuotaUse>>;
+    fn report(&self) -> OfRates<Option<QuotaUse>>;
 
     /// The same of each level, whether it has a limit or not.
-    fn levels_said(&self) -> OfLevels<LevelUse>;
+    fn report_capacities(&self) -> OfCapacities<LevelUse>;
 
     /// The lease was renewed, and with it these grants hold from now on. True when one is another than before: then the
     /// leader is to hear of it soon.
-    fn granted(&self, grant: QuotaGranted) -> bool;
+    fn apply_grant(&self, grant: QuotaGranted) -> bool;
 
     /// Whether there is a limit and nothing of it here: then no client is served.
-    fn waits(&self) -> bool;
+    fn is_starved(&self) -> bool;
 
     /// The lease is over, and so are the grants.
-    fn over(&self);
+    fn revoke(&self);
 }
 
 /// One node's part, as the leader of the cluster group knows it.

@@ -1,11 +1,11 @@
 //! What this node does while it leads the cluster group: answer heartbeats and retire incarnations. Membership and
 //! placement are walked beside it ([`crate::walk`]).
 
-use crate::{metrics::RETIRED, walk::Walk};
+use crate::{metrics::RETIRED, walk::PlacementReconciler};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_cluster::{ClusterChange, LeaseTable, LeaseTerms, LivenessChange, Process, Received, Reception, Silent};
-use rollcall_contracts::{InstanceLevel, InstanceRate, OfLevels, OfRates};
+use rollcall_contracts::{CapacityLimit, InstanceRate, OfCapacities, OfRates};
 use rollcall_proto::{
     HeartbeatReply, HeartbeatRequest, LevelGrant, QuotaGrant, QuotaPart, QuotaUse, RateGrant, SilentNode,
     heartbeat_reply,
@@ -33,7 +33,7 @@ const QUORUM_ROUND: Duration = Duration::from_millis(500);
 const RETIRE_WITHIN: Duration = Duration::from_millis(1000);
 
 /// The leader's duties on this node.
-pub struct LeaderDuties {
+pub struct LeaseManager {
     replication: Arc<Replication>,
     table: Mutex<Leading>,
     /// As this node's file says: what counts until the cluster says something else.
@@ -48,13 +48,13 @@ struct Leading {
     term: u64,
     table: LeaseTable,
     grants: OfRates<GrantTable>,
-    level_grants: OfLevels<GrantTable>,
+    level_grants: OfCapacities<GrantTable>,
     /// What each node has of each level, with a limit or without.
-    levels: OfLevels<BTreeMap<NodeId, QuotaPart>>,
+    levels: OfCapacities<BTreeMap<NodeId, QuotaPart>>,
     began: BootTime,
 }
 
-impl LeaderDuties {
+impl LeaseManager {
     /// Duties of a node that is configured with leases of this length, with so many units a second of each rate, and
     /// so many of each level at a time, for the whole instance; 0: no limit.
     #[must_use]
@@ -62,7 +62,7 @@ impl LeaderDuties {
         replication: Arc<Replication>,
         configured: LeaseTerms,
         limits: OfRates<u32>,
-        levels: OfLevels<u32>,
+        levels: OfCapacities<u32>,
     ) -> Self {
         metrics::describe_gauge!(GRANTED, metrics::Unit::Count, "units a second that all nodes may use, by the leader");
         metrics::describe_gauge!(
@@ -73,8 +73,9 @@ impl LeaderDuties {
         metrics::counter!(VIOLATIONS, "invariant" => "quota_is_never_exceeded").increment(0);
         let (table, grants) = (LeaseTable::default(), limits.map(GrantTable::new));
         let level_grants = levels.map(GrantTable::new);
-        let leading = Leading { term: 0, table, grants, level_grants, levels: OfLevels::default(), began: BootTime(0) };
-        LeaderDuties { replication, table: Mutex::new(leading), configured, limits, exceeded: AtomicBool::new(false) }
+        let leading =
+            Leading { term: 0, table, grants, level_grants, levels: OfCapacities::default(), began: BootTime(0) };
+        LeaseManager { replication, table: Mutex::new(leading), configured, limits, exceeded: AtomicBool::new(false) }
     }
 
     /// The invariant that was seen not to hold while this node led, if there was one.
@@ -226,7 +227,7 @@ impl LeaderDuties {
                 self.exceeded.store(true, Ordering::Relaxed);
             }
         }
-        for (level, grants) in InstanceLevel::ALL.into_iter().zip(&mut leading.level_grants) {
+        for (level, grants) in CapacityLimit::ALL.into_iter().zip(&mut leading.level_grants) {
             grants.alive(alive.iter().copied(), all_seen_out);
             // Sessions that move take their subscriptions along: for a moment these count at both nodes.
             #[allow(clippy::cast_precision_loss)] // far below 2^52
@@ -236,7 +237,7 @@ impl LeaderDuties {
 
     /// Runs until stopped. Leases are looked at on time whatever a change of membership waits for.
     pub async fn run(&self, stop: CancellationToken) {
-        let walk = Walk::new(Arc::clone(&self.replication));
+        let walk = PlacementReconciler::new(Arc::clone(&self.replication));
         tokio::join!(self.watch_leases(&stop), walk.run(&stop));
     }
 
@@ -378,7 +379,7 @@ impl Leading {
             self.table.became_leader(self.began);
             let tables = self.grants.iter_mut().chain(&mut self.level_grants);
             tables.for_each(|grants| *grants = GrantTable::new(grants.limit()));
-            self.levels = OfLevels::default();
+            self.levels = OfCapacities::default();
         }
         term == self.term
     }

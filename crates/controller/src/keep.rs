@@ -1,14 +1,14 @@
 //! The node's side of a lease: a heartbeat to the cluster group's leader again and again, until the lease is lost.
 
 use crate::{
-    duties::LeaderDuties,
+    duties::LeaseManager,
     gate::NodeLeaseGate,
     metrics::{LEASE_REMAINING, LEASES_LOST},
 };
 use bytes::Bytes;
 use prost::Message as _;
 use rollcall_cluster::{LeaseTerms, Process};
-use rollcall_contracts::{LeaseGate as _, QuotaGranted, QuotaPart, QuotaSeat};
+use rollcall_contracts::{LeaseGate as _, QuotaGranted, QuotaPart, QuotaShare};
 use rollcall_proto::{HeartbeatReply, HeartbeatRequest, Kind, LevelUse, QuotaUse, heartbeat_reply};
 use rollcall_raft::{Groups, boot_time, payload};
 use rollcall_types::{GroupId, Incarnation, NodeId, Owner};
@@ -34,15 +34,15 @@ const LOOKS_PER_HEARTBEAT: u32 = 8;
 const SOON: Duration = Duration::from_millis(50);
 
 /// Who keeps a lease, and what depends on it.
-pub struct Keeper<'a> {
+pub struct LeaseRenewal<'a> {
     /// The groups of this node.
     pub groups: &'a Groups,
     /// This node's own duties, where it leads.
-    pub duties: &'a LeaderDuties,
+    pub duties: &'a LeaseManager,
     /// What every packet asks.
     pub gate: &'a NodeLeaseGate,
     /// The node's part of the quota.
-    pub quota: &'a dyn QuotaSeat,
+    pub quota: &'a dyn QuotaShare,
     /// For whom.
     pub owner: Owner,
     /// The lease that the node is configured with.
@@ -53,14 +53,14 @@ pub struct Keeper<'a> {
 
 /// Renews until the lease ends, and with it the grant. `held` turns true with the first acknowledgement that
 /// leaves the node something of the quota.
-pub async fn keep_lease(keeper: &Keeper<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
+pub async fn renew_lease(keeper: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
     let end = keep(keeper, held, stop).await;
-    keeper.quota.over();
+    keeper.quota.revoke();
     end
 }
 
-async fn keep(keeper: &Keeper<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
-    let Keeper { gate, quota, owner, .. } = *keeper;
+async fn keep(keeper: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
+    let LeaseRenewal { gate, quota, owner, .. } = *keeper;
     let remaining = metrics::gauge!(LEASE_REMAINING);
     let begun = boot_time();
     let mut sequence = 0;
@@ -89,8 +89,8 @@ async fn keep(keeper: &Keeper<'_>, held: &watch::Sender<bool>, stop: &Cancellati
         };
         match answer {
             Beat::Acknowledged(grant, terms) if gate.renew(owner.incarnation, sent, terms) => {
-                soon = quota.granted(*grant);
-                if !quota.waits() {
+                soon = quota.apply_grant(*grant);
+                if !quota.is_starved() {
                     held.send_if_modified(|h| !std::mem::replace(h, true));
                 }
             }
@@ -146,13 +146,13 @@ enum Beat {
     None,
 }
 
-async fn heartbeat(keeper: &Keeper<'_>, sequence: u64, hint: Option<NodeId>, within: Duration) -> Beat {
-    let Keeper { groups, duties, quota, owner, configured, process, .. } = *keeper;
+async fn heartbeat(keeper: &LeaseRenewal<'_>, sequence: u64, hint: Option<NodeId>, within: Duration) -> Beat {
+    let LeaseRenewal { groups, duties, quota, owner, configured, process, .. } = *keeper;
     let mut said =
-        quota.said().map(|said| said.map(|said| QuotaUse { in_use: said.in_use, demand: said.demand })).into_iter();
+        quota.report().map(|said| said.map(|said| QuotaUse { in_use: said.in_use, demand: said.demand })).into_iter();
     let level =
         |said: rollcall_contracts::LevelUse| LevelUse { at_most: said.at_most, held: said.held, asked: said.asked };
-    let level_uses = quota.levels_said().map(level);
+    let level_uses = quota.report_capacities().map(level);
     let request = HeartbeatRequest {
         node: owner.node.0,
         incarnation: owner.incarnation.0,
@@ -184,7 +184,7 @@ async fn heartbeat(keeper: &Keeper<'_>, sequence: u64, hint: Option<NodeId>, wit
 /// Asks the cluster group's leader, and notes what it says of the others' lives.
 async fn ask_leader(
     groups: &Groups,
-    duties: &LeaderDuties,
+    duties: &LeaseManager,
     request: &HeartbeatRequest,
     hint: Option<NodeId>,
     within: Duration,
@@ -219,7 +219,7 @@ fn of_earlier_leader(groups: &Groups, configured: LeaseTerms) -> LeaseTerms {
 
 /// Asks the leader now and then who is alive, while nothing else does: a node that serves nobody answers questions, too. Runs
 /// until stopped.
-pub async fn stay_informed(groups: &Groups, duties: &LeaderDuties, configured: LeaseTerms, stop: &CancellationToken) {
+pub async fn stay_informed(groups: &Groups, duties: &LeaseManager, configured: LeaseTerms, stop: &CancellationToken) {
     loop {
         let terms = {
             let applied = groups.cluster().replica().read();

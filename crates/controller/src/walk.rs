@@ -27,14 +27,14 @@ const MOVES_AT_ONCE: usize = 2;
 const LAG_MAX: u64 = 1_000;
 
 /// Walks on behalf of whatever this node leads.
-pub(crate) struct Walk {
+pub(crate) struct PlacementReconciler {
     replication: Arc<Replication>,
     warned_of: AtomicUsize,
 }
 
-impl Walk {
+impl PlacementReconciler {
     pub(crate) fn new(replication: Arc<Replication>) -> Self {
-        Walk { replication, warned_of: AtomicUsize::new(0) }
+        PlacementReconciler { replication, warned_of: AtomicUsize::new(0) }
     }
 
     /// Runs until stopped.

@@ -3,13 +3,13 @@
 
 use crate::{
     body::Body,
-    config::GatewayParts,
+    config::Dependencies,
     console,
     error_response::{Problem, READ_METHODS},
     management,
     proxies::name_client,
     response::{json, page},
-    worker::{StatusFactory, Worker, whole},
+    worker::{Worker, WorkerFactory, whole},
 };
 use actix_http::{Method, Request, Response, StatusCode};
 use actix_web::dev::{AppConfig, Service, ServiceFactory};
@@ -30,7 +30,7 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 #[derive(Clone)]
 pub(crate) struct AdminFactory {
     /// Larger questions are answered as on the data plane, within the same bounds.
-    pub(crate) data_plane: StatusFactory,
+    pub(crate) data_plane: WorkerFactory,
 }
 
 impl ServiceFactory<Request> for AdminFactory {
@@ -79,7 +79,7 @@ struct ReadyBody<'a> {
 
 impl AdminService {
     fn respond(&self, method: &Method, path: &str) -> Response<Bytes> {
-        let page: fn(&GatewayParts) -> Response<Bytes> = match path {
+        let page: fn(&Dependencies) -> Response<Bytes> = match path {
             "/healthz" => |_| page(StatusCode::OK, TEXT, Bytes::from_static(b"ok")),
             "/readyz" => |parts| readiness(&parts.readiness.report()),
             "/metrics" => |parts| page(StatusCode::OK, PROMETHEUS_TEXT, Bytes::from((parts.metrics)())),

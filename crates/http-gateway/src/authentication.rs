@@ -2,7 +2,7 @@
 //! showed.
 
 use crate::{
-    client_certificate::ShownCertificate, config::GatewayParts, in_runtime::InRuntime, parameters::query_client_id,
+    client_certificate::ShownCertificate, config::Dependencies, in_runtime::InRuntime, parameters::query_client_id,
 };
 use actix_http::{
     Request,
@@ -16,7 +16,7 @@ use std::{net::Ipv4Addr, pin::pin, sync::Arc};
 const BLOCK_RULE: &str = "block_rule";
 
 /// The account of a request: at once where its credentials were verified before, else after a hash on other threads.
-pub(crate) async fn account(parts: &GatewayParts, request: &Request) -> Result<Arc<Account>, AuthError> {
+pub(crate) async fn account(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, AuthError> {
     let certificate = certificate(request);
     // A certificate may be that of one client id alone.
     let client_id = certificate.and_then(|_| named(request));
@@ -26,7 +26,7 @@ pub(crate) async fn account(parts: &GatewayParts, request: &Request) -> Result<A
 }
 
 /// The account of a request to the management API: that of a token, where one is presented, else as everywhere.
-pub(crate) async fn manager(parts: &GatewayParts, request: &Request) -> Result<Arc<Account>, AuthError> {
+pub(crate) async fn manager(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, AuthError> {
     match authorization(request).filter(|value| is_bearer(value)) {
         Some(value) => parts.admission.authenticate_bearer(value.as_bytes(), source_address(request)),
         None => account(parts, request).await,
@@ -34,7 +34,7 @@ pub(crate) async fn manager(parts: &GatewayParts, request: &Request) -> Result<A
 }
 
 /// Whether a block rule keeps out this account, or whoever comes from there.
-pub(crate) fn is_blocked(parts: &GatewayParts, account: &Account, source: SourceAddress) -> bool {
+pub(crate) fn is_blocked(parts: &Dependencies, account: &Account, source: SourceAddress) -> bool {
     parts.admission.explain(account, &Asked::connect(None, source)).by == BLOCK_RULE
 }
 
@@ -68,13 +68,13 @@ impl Credentials {
     }
 
     /// The account by now, on the data plane.
-    pub(crate) async fn account(&self, parts: &GatewayParts) -> Result<Arc<Account>, AuthError> {
+    pub(crate) async fn account(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
         let authorization = self.authorization.as_ref().map(HeaderValue::as_bytes);
         account_of(parts, authorization, self.certificate.as_deref(), self.client_id.as_ref(), self.source).await
     }
 
     /// The account by now, on the management API.
-    pub(crate) async fn manager(&self, parts: &GatewayParts) -> Result<Arc<Account>, AuthError> {
+    pub(crate) async fn manager(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
         match self.authorization.as_ref().filter(|value| is_bearer(value)) {
             Some(value) => parts.admission.authenticate_bearer(value.as_bytes(), self.source),
             None => self.account(parts).await,
@@ -84,7 +84,7 @@ impl Credentials {
 
 /// A user name and a password count before a certificate, which then only adds what it says of the client.
 async fn account_of(
-    parts: &GatewayParts,
+    parts: &Dependencies,
     authorization: Option<&[u8]>,
     certificate: Option<&ShownCertificate>,
     client_id: Option<&ClientId>,

@@ -45,7 +45,7 @@ impl Worker {
             let _unread = request_body::ignore(request).await;
             return Err(problem);
         }
-        let _seat = self.batches.take().ok_or(Problem::TOO_MANY_BATCHES)?;
+        let _permit = self.batches.take().ok_or(Problem::TOO_MANY_BATCHES)?;
         let body = request_body::read(request, BATCH_BODY_BYTES_MAX, Problem::BATCH_TOO_LARGE).await?;
         let asked = asked(&body)?;
         let client_ids = client_ids(&asked, self.client_id_bytes_max)?;

@@ -1,7 +1,7 @@
 //! The certificate that a client showed on a connection of the data plane, and the account that it stands for. That is found
 //! out by the authenticators of MQTT clients, and remembered for the connection while nothing changes.
 
-use crate::{config::GatewayParts, in_runtime::InRuntime};
+use crate::{config::Dependencies, in_runtime::InRuntime};
 use actix_http::Extensions;
 use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::rt::net::TcpStream;
@@ -60,7 +60,7 @@ impl ShownCertificate {
     /// The account that it stands for by itself, of a client of this id or, without one, of its common name.
     pub(crate) async fn account(
         &self,
-        parts: &GatewayParts,
+        parts: &Dependencies,
         client_id: Option<&ClientId>,
         source: SourceAddress,
     ) -> Result<Arc<Account>, AuthError> {

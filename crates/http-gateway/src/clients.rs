@@ -93,7 +93,7 @@ impl Worker {
     }
 
     async fn page(&self, question: ClientsQuestion) -> Result<Response<Bytes>, Problem> {
-        let _seat = self.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
+        let _permit = self.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
         let until = Instant::now() + LOOKED_ON_FOR;
         let mut asked = question.clone();
         // Where a filter fits few, a part of the clients may have none. A page without any says little.

@@ -3,7 +3,7 @@
 use rollcall_cluster::Network;
 use rollcall_contracts::{
     AccessControl, Admission, Backups, ClientControl, ConfiguredAuthenticator, DataPlane, Interests, LogLevel,
-    Membership, PresenceFeeds, PresenceQuestions, PresenceStore, QuotaBoard, Readiness, Refusals, RetainedStore,
+    Membership, PresenceFeeds, PresenceQueries, PresenceStore, QuotaBoard, Readiness, Refusals, RetainedStore,
 };
 use rollcall_tls::Certificates;
 use rollcall_types::CLIENT_ID_BYTES_MAX;
@@ -119,11 +119,11 @@ pub type RenderMetrics = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// What the gateway asks.
 #[derive(Clone)]
-pub struct GatewayParts {
+pub struct Dependencies {
     /// Answers the question. Its futures are polled on the gateway's threads.
     pub presence: Arc<dyn PresenceStore>,
     /// Answers the larger questions. Its futures are polled in `runtime`'s context.
-    pub questions: Arc<dyn PresenceQuestions>,
+    pub questions: Arc<dyn PresenceQueries>,
     /// What streams of events are made of. Its futures are polled in `runtime`'s context.
     pub feeds: Arc<dyn PresenceFeeds>,
     /// `true` once readers of streams are to go to another node.

@@ -24,7 +24,7 @@ type Answers = Vec<(u64, Answer)>;
 type Waiting = Rc<RefCell<HashMap<u64, (Instant, oneshot::Sender<Answer>)>>>;
 
 /// One for each worker.
-pub(crate) struct Desk {
+pub(crate) struct StatusBatcher {
     presence: Arc<dyn PresenceStore>,
     inbox: Arc<dyn StatusInbox>,
     waiting: Waiting,
@@ -44,13 +44,13 @@ impl StatusInbox for Inbox {
     }
 }
 
-impl Desk {
+impl StatusBatcher {
     /// Opens a desk on this worker's thread.
-    pub(crate) fn open(presence: Arc<dyn PresenceStore>) -> Desk {
+    pub(crate) fn open(presence: Arc<dyn PresenceStore>) -> StatusBatcher {
         let (inbox, answers) = mpsc::channel(MESSAGES_MAX);
         let waiting = Waiting::default();
         let handing_out = rt::spawn(hand_out(Rc::clone(&waiting), answers));
-        Desk { presence, inbox: Arc::new(Inbox(inbox)), waiting, next: Cell::new(0), handing_out }
+        StatusBatcher { presence, inbox: Arc::new(Inbox(inbox)), waiting, next: Cell::new(0), handing_out }
     }
 
     /// A linearizable answer, or the reason why there is none.
@@ -74,7 +74,7 @@ impl Desk {
     }
 }
 
-impl Drop for Desk {
+impl Drop for StatusBatcher {
     fn drop(&mut self) {
         self.handing_out.abort();
     }
@@ -176,7 +176,7 @@ mod tests {
     fn each_question_gets_its_own_answer_out_of_one_message() {
         on_a_worker(async {
             let store = Arc::new(Held { patience: Duration::from_secs(60), ..Held::default() });
-            let desk = Desk::open(store.clone());
+            let desk = StatusBatcher::open(store.clone());
             let id = ClientId::new("a").unwrap();
             let answering = async {
                 while store.asked.lock().len() < 2 {
@@ -196,7 +196,7 @@ mod tests {
     fn a_question_without_an_answer_ends_at_its_deadline_and_a_late_answer_counts_no_more() {
         on_a_worker(async {
             let store = Arc::new(Held { patience: Duration::from_millis(30), ..Held::default() });
-            let desk = Desk::open(store.clone());
+            let desk = StatusBatcher::open(store.clone());
             assert_eq!(desk.status(ClientId::new("a").unwrap()).await, Err(StatusError::NoQuorum));
             let (ticket, inbox) = store.asked.lock().pop().unwrap();
             inbox.answers(vec![(ticket, Ok(answer(1)))]);
@@ -208,7 +208,7 @@ mod tests {
     fn a_request_that_is_given_up_leaves_nothing_behind() {
         on_a_worker(async {
             let store = Arc::new(Held { patience: Duration::from_secs(60), ..Held::default() });
-            let desk = Desk::open(store);
+            let desk = StatusBatcher::open(store);
             let given_up = tokio::time::timeout(Duration::from_millis(1), desk.status(ClientId::new("a").unwrap()));
             assert!(given_up.await.is_err());
             assert!(desk.waiting.borrow().is_empty());

@@ -4,7 +4,7 @@
 
 use crate::{
     authentication::{Credentials, is_blocked, own_client_id},
-    config::GatewayParts,
+    config::Dependencies,
     connection_number::unnamed,
     error_response::Problem,
     parameters::query_client_id,
@@ -18,13 +18,13 @@ use std::time::{Duration, Instant};
 const ALL_EVENTS: &str = "$events/#";
 
 /// Whether the account may read of everybody, as this client of MQTT might.
-pub(crate) fn may_read_all(parts: &GatewayParts, account: &Account, client_id: &str, source: SourceAddress) -> bool {
+pub(crate) fn may_read_all(parts: &Dependencies, account: &Account, client_id: &str, source: SourceAddress) -> bool {
     account.role >= Role::Viewer || parts.admission.may(account, &Asked::subscribe(client_id, ALL_EVENTS, source))
 }
 
 /// The reader of one stream.
 pub(crate) struct StreamReader {
-    parts: GatewayParts,
+    parts: Dependencies,
     credentials: Credentials,
     reads: Reads,
     /// How often it is looked at when nothing changes: credentials and block rules have times of their own.
@@ -54,7 +54,7 @@ impl StreamReader {
     /// # Errors
     /// When the query names no client by `client_id`.
     pub(crate) fn of_data_plane(
-        parts: &GatewayParts,
+        parts: &Dependencies,
         request: &Request,
         client_id_bytes_max: usize,
         every: Duration,
@@ -71,11 +71,11 @@ impl StreamReader {
     }
 
     /// Of a request to the management API that was let in.
-    pub(crate) fn of_manager(parts: &GatewayParts, request: &Request, every: Duration) -> Self {
+    pub(crate) fn of_manager(parts: &Dependencies, request: &Request, every: Duration) -> Self {
         StreamReader::new(parts, request, Reads::AsManager, every)
     }
 
-    fn new(parts: &GatewayParts, request: &Request, reads: Reads, every: Duration) -> Self {
+    fn new(parts: &Dependencies, request: &Request, reads: Reads, every: Duration) -> Self {
         let version = parts.admission.access_version();
         let credentials = Credentials::of(request);
         StreamReader { parts: parts.clone(), credentials, reads, every, looked: Instant::now(), version }

@@ -4,10 +4,10 @@
 use crate::{
     admin::AdminFactory,
     client_certificate,
-    config::{GatewayConfig, GatewayParts, Listen},
+    config::{Dependencies, GatewayConfig, Listen},
     connection_number,
     error::GatewayError,
-    worker::StatusFactory,
+    worker::WorkerFactory,
 };
 use actix_web::{
     HttpServer,
@@ -66,7 +66,7 @@ impl Gateway {
     ///
     /// # Errors
     /// When a listener cannot be opened, the certificate is unusable or the thread cannot be started; nothing runs then.
-    pub fn start(config: GatewayConfig, parts: GatewayParts) -> Result<Gateway, GatewayError> {
+    pub fn start(config: GatewayConfig, parts: Dependencies) -> Result<Gateway, GatewayError> {
         if config.http.is_none() && config.https.is_none() && config.admin.is_none() {
             return Err(GatewayError::NoListener);
         }
@@ -126,7 +126,7 @@ impl Drop for Gateway {
 
 type StartReport = Result<(Addresses, Vec<ServerHandle>), GatewayError>;
 
-async fn run(config: GatewayConfig, parts: GatewayParts, sender: mpsc::SyncSender<StartReport>) {
+async fn run(config: GatewayConfig, parts: Dependencies, sender: mpsc::SyncSender<StartReport>) {
     let Started { addresses, servers } = match open(config, parts) {
         Ok(started) => started,
         Err(error) => {
@@ -146,8 +146,8 @@ async fn run(config: GatewayConfig, parts: GatewayParts, sender: mpsc::SyncSende
     }
 }
 
-fn open(config: GatewayConfig, parts: GatewayParts) -> Result<Started, GatewayError> {
-    let factory = StatusFactory::new(&config, parts);
+fn open(config: GatewayConfig, parts: Dependencies) -> Result<Started, GatewayError> {
+    let factory = WorkerFactory::new(&config, parts);
     let data_plane = factory.clone();
     // Everything that can fail comes first: a server that runs cannot be taken back.
     let http = config.http.map(listener).transpose()?;

@@ -47,7 +47,7 @@ impl Worker {
                 return Err(Problem::FORBIDDEN_CLIENT);
             }
         }
-        let _seat = self.changes.keep_alives.take().ok_or(Problem::TOO_MANY_KEEP_ALIVES)?;
+        let _permit = self.changes.keep_alives.take().ok_or(Problem::TOO_MANY_KEEP_ALIVES)?;
         self.parts.admission.charge(1)?;
         let future = pin!(self.parts.data_plane.change_keep_alive(&client_id, keep_alive_s));
         InRuntime { runtime: &self.parts.runtime, future }.await?;

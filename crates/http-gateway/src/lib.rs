@@ -54,6 +54,6 @@ mod streams;
 mod wait;
 mod worker;
 
-pub use config::{GatewayConfig, GatewayParts, Listen, PublishLimits, RenderMetrics};
+pub use config::{Dependencies, GatewayConfig, Listen, PublishLimits, RenderMetrics};
 pub use error::GatewayError;
 pub use gateway::{Addresses, Gateway};

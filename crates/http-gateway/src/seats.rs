@@ -7,35 +7,35 @@ use std::sync::{
 
 /// Seats of all workers together.
 #[derive(Clone)]
-pub(crate) struct Seats {
+pub(crate) struct Permits {
     taken: Arc<AtomicUsize>,
     seats: usize,
 }
 
 /// A seat, or several; free again when dropped.
-pub(crate) struct Seat {
+pub(crate) struct Permit {
     of: Arc<AtomicUsize>,
     count: usize,
 }
 
-impl Seats {
-    pub(crate) fn new(seats: usize) -> Seats {
-        Seats { taken: Arc::default(), seats }
+impl Permits {
+    pub(crate) fn new(seats: usize) -> Permits {
+        Permits { taken: Arc::default(), seats }
     }
 
-    pub(crate) fn take(&self) -> Option<Seat> {
+    pub(crate) fn take(&self) -> Option<Permit> {
         self.take_many(1)
     }
 
     /// So many seats, or none at all.
-    pub(crate) fn take_many(&self, count: usize) -> Option<Seat> {
+    pub(crate) fn take_many(&self, count: usize) -> Option<Permit> {
         let more = |taken: usize| taken.checked_add(count).filter(|taken| *taken <= self.seats);
         self.taken.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more).ok()?;
-        Some(Seat { of: Arc::clone(&self.taken), count })
+        Some(Permit { of: Arc::clone(&self.taken), count })
     }
 }
 
-impl Drop for Seat {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.of.fetch_sub(self.count, Ordering::SeqCst);
     }
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn there_are_so_many_seats_and_one_left_is_free_again() {
-        let seats = Seats::new(2);
+        let seats = Permits::new(2);
         let (first, second) = (seats.take(), seats.take());
         assert!(first.is_some() && second.is_some() && seats.clone().take().is_none());
         drop(first);
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn several_seats_are_taken_together_or_not_at_all() {
-        let seats = Seats::new(5);
+        let seats = Permits::new(5);
         let three = seats.take_many(3);
         assert!(three.is_some() && seats.take_many(3).is_none() && seats.take_many(usize::MAX).is_none());
         assert!(seats.take_many(2).is_some(), "what did not fit took nothing");

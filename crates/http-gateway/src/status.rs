@@ -42,7 +42,7 @@ impl Worker {
             return Ok(answered(&self.desk.status(client_id).await?));
         };
         *waited = true;
-        let _seat = self.waits.take().ok_or_else(|| self.questions.no_place_to_wait())?;
+        let _permit = self.waits.take().ok_or_else(|| self.questions.no_place_to_wait())?;
         self.parts.admission.charge(1)?;
         let _waiting = self.questions.waiting();
         let future = pin!(self.parts.questions.status_when(client_id, online, within));

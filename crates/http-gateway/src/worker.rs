@@ -6,16 +6,16 @@
 use crate::{
     authentication::{self, own_client_id, source_address},
     body::Body,
-    config::{GatewayConfig, GatewayParts, PublishLimits},
+    config::{Dependencies, GatewayConfig, PublishLimits},
     connection_number::unnamed,
-    desk::Desk,
+    desk::StatusBatcher,
     error_response::{Problem, options},
     event_access::may_read_all,
     metrics::{QuestionMetrics, StatusMetrics},
     parameters::query_client_id,
     proxies::name_client,
     route::{Route, STATUS_METHODS},
-    seats::Seats,
+    seats::Permits,
     streams::Streams,
 };
 use actix_http::{ConnectionType, Method, Request, Response};
@@ -43,31 +43,31 @@ const KEEP_ALIVES_AT_ONCE_MAX: usize = 1024;
 /// Bytes of all payloads that are read or handed on at once, or one of the largest; beyond it 503.
 const PAYLOAD_BYTES_AT_ONCE_MAX: usize = 64 << 20;
 
-/// Makes one [`StatusService`] per worker.
+/// Makes one [`DataPlaneService`] per worker.
 #[derive(Clone)]
-pub(crate) struct StatusFactory {
-    pub(crate) parts: GatewayParts,
+pub(crate) struct WorkerFactory {
+    pub(crate) parts: Dependencies,
     proxies: Arc<[Network]>,
     client_id_bytes_max: usize,
     cluster: Arc<str>,
-    batches: Seats,
-    lists: Seats,
-    waits: Seats,
+    batches: Permits,
+    lists: Permits,
+    waits: Permits,
     streams: Streams,
     heartbeat: Duration,
     changes: Changes,
 }
 
-impl StatusFactory {
-    pub(crate) fn new(config: &GatewayConfig, parts: GatewayParts) -> StatusFactory {
-        StatusFactory {
+impl WorkerFactory {
+    pub(crate) fn new(config: &GatewayConfig, parts: Dependencies) -> WorkerFactory {
+        WorkerFactory {
             parts,
             proxies: Arc::clone(&config.proxies),
             client_id_bytes_max: config.client_id_bytes_max,
             cluster: config.cluster.as_str().into(),
-            batches: Seats::new(BATCHES_AT_ONCE_MAX),
-            lists: Seats::new(LISTS_AT_ONCE_MAX),
-            waits: Seats::new(if config.waits_max == 0 { usize::MAX } else { config.waits_max }),
+            batches: Permits::new(BATCHES_AT_ONCE_MAX),
+            lists: Permits::new(LISTS_AT_ONCE_MAX),
+            waits: Permits::new(if config.waits_max == 0 { usize::MAX } else { config.waits_max }),
             streams: Streams::new(config.streams_max),
             heartbeat: config.stream_heartbeat,
             changes: Changes::new(config),
@@ -81,9 +81,9 @@ pub(crate) struct Changes {
     pub(crate) publish: PublishLimits,
     pub(crate) keep_alive_max_s: u16,
     /// Bytes of payloads that are read or handed on.
-    pub(crate) payloads: Seats,
+    pub(crate) payloads: Permits,
     /// Changes of keep-alives under way.
-    pub(crate) keep_alives: Seats,
+    pub(crate) keep_alives: Permits,
 }
 
 impl Changes {
@@ -91,49 +91,49 @@ impl Changes {
         Changes {
             publish: config.publish,
             keep_alive_max_s: config.keep_alive_max_s,
-            payloads: Seats::new(PAYLOAD_BYTES_AT_ONCE_MAX.max(config.publish.payload_bytes_max)),
-            keep_alives: Seats::new(KEEP_ALIVES_AT_ONCE_MAX),
+            payloads: Permits::new(PAYLOAD_BYTES_AT_ONCE_MAX.max(config.publish.payload_bytes_max)),
+            keep_alives: Permits::new(KEEP_ALIVES_AT_ONCE_MAX),
         }
     }
 }
 
-impl ServiceFactory<Request> for StatusFactory {
+impl ServiceFactory<Request> for WorkerFactory {
     type Response = Response<Body>;
     type Error = actix_web::Error;
     type Config = AppConfig;
-    type Service = StatusService;
+    type Service = DataPlaneService;
     type InitError = ();
-    type Future = Ready<Result<StatusService, ()>>;
+    type Future = Ready<Result<DataPlaneService, ()>>;
 
     fn new_service(&self, _: AppConfig) -> Self::Future {
-        ready(Ok(StatusService(Rc::new(Worker::new(self)))))
+        ready(Ok(DataPlaneService(Rc::new(Worker::new(self)))))
     }
 }
 
 /// Answers the requests of one worker thread.
-pub(crate) struct StatusService(Rc<Worker>);
+pub(crate) struct DataPlaneService(Rc<Worker>);
 
 /// What one worker thread answers from.
 pub(crate) struct Worker {
-    pub(crate) parts: GatewayParts,
+    pub(crate) parts: Dependencies,
     /// Whom to believe who asks.
     pub(crate) proxies: Arc<[Network]>,
     pub(crate) client_id_bytes_max: usize,
     /// Name of the cluster.
     pub(crate) cluster: Arc<str>,
-    pub(crate) batches: Seats,
-    pub(crate) lists: Seats,
-    pub(crate) waits: Seats,
+    pub(crate) batches: Permits,
+    pub(crate) lists: Permits,
+    pub(crate) waits: Permits,
     pub(crate) streams: Streams,
     /// Longest time for which a stream says nothing.
     pub(crate) heartbeat: Duration,
     pub(crate) changes: Changes,
     metrics: StatusMetrics,
     pub(crate) questions: QuestionMetrics,
-    pub(crate) desk: Desk,
+    pub(crate) desk: StatusBatcher,
 }
 
-impl Service<Request> for StatusService {
+impl Service<Request> for DataPlaneService {
     type Response = Response<Body>;
     type Error = actix_web::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, actix_web::Error>>>>;
@@ -151,7 +151,7 @@ impl Service<Request> for StatusService {
 
 impl Worker {
     /// Of this thread, which runs an actix system.
-    pub(crate) fn new(factory: &StatusFactory) -> Worker {
+    pub(crate) fn new(factory: &WorkerFactory) -> Worker {
         Worker {
             parts: factory.parts.clone(),
             proxies: Arc::clone(&factory.proxies),
@@ -165,7 +165,7 @@ impl Worker {
             changes: factory.changes.clone(),
             metrics: StatusMetrics::new(),
             questions: QuestionMetrics::new(),
-            desk: Desk::open(Arc::clone(&factory.parts.presence)),
+            desk: StatusBatcher::open(Arc::clone(&factory.parts.presence)),
         }
     }
 

@@ -226,7 +226,7 @@ impl Inbound {
         }
     }
 
-    /// Passes a call on to the node it is for, as the common node of both.
+    /// Passes a call on to the node it is for, as the relay of both.
     fn pass_on(&mut self, number: u64, request: Request, now: Instant) {
         let until = now + Duration::from_millis(u64::from(request.deadline_ms));
         if self.is_full() {

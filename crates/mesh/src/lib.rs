@@ -51,4 +51,4 @@ pub use snapshot::SnapshotHandler;
 pub use stream_in::{IncomingStreams, StreamTarget, Taken};
 pub use stream_out::{OutgoingStreams, StreamOpening};
 pub use stream_queue::{NotQueued, Sent};
-pub use ways::Way;
+pub use ways::NextHop;

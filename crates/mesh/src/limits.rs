@@ -83,10 +83,10 @@ pub(crate) const REACH_EVERY: Duration = Duration::from_millis(300);
 pub(crate) const REACH_WITHIN: Duration = Duration::from_secs(3);
 /// A link that is up and has brought no answer for so long is silent: its peer may be cut off. A few questions long.
 pub(crate) const SILENT_AFTER: Duration = Duration::from_millis(1200);
-/// A peer whose link is down or silent for so long is reached over a common node, where there is one. Long enough for a
+/// A peer whose link is down or silent for so long is reached over a relay, where there is one. Long enough for a
 /// link that broke to be dialled anew a few times.
 pub(crate) const RELAY_AFTER: Duration = Duration::from_millis(300);
-/// A link has to answer for so long before calls to its peer leave the common node again.
+/// A link has to answer for so long before calls to its peer leave the relay again.
 pub(crate) const RELAY_UNTIL_UP_FOR: Duration = Duration::from_secs(2);
 /// Most nodes in such an answer that are believed.
 pub(crate) const REACH_NODES_MAX: usize = 4096;

@@ -12,7 +12,7 @@ use crate::{
     return_links::ReturnLinks,
     secret::Secret,
     snapshot::SnapshotHandler,
-    ways::Ways,
+    ways::NextHops,
 };
 use parking_lot::Mutex;
 use rollcall_contracts::PeerHandler;
@@ -51,7 +51,7 @@ pub(crate) struct Local {
     pub(crate) identity: watch::Sender<Option<Identity>>,
     pub(crate) connected: watch::Sender<BTreeSet<NodeId>>,
     pub(crate) peers: Peers,
-    pub(crate) ways: Ways,
+    pub(crate) ways: NextHops,
     pub(crate) inbound: InboundLinks,
     pub(crate) returns: ReturnLinks,
     pub(crate) metrics: Arc<Metrics>,
@@ -61,7 +61,7 @@ pub(crate) struct Local {
 }
 
 /// What a mesh is handed at its start.
-pub(crate) struct Parts {
+pub(crate) struct Dependencies {
     pub(crate) name: NodeName,
     pub(crate) cluster_name: String,
     pub(crate) secret: Option<Secret>,
@@ -73,7 +73,7 @@ pub(crate) struct Parts {
 }
 
 impl Local {
-    pub(crate) fn new(parts: Parts) -> Self {
+    pub(crate) fn new(parts: Dependencies) -> Self {
         Local {
             name: parts.name,
             cluster_name: parts.cluster_name,
@@ -89,7 +89,7 @@ impl Local {
             identity: watch::Sender::new(None),
             connected: watch::Sender::new(BTreeSet::new()),
             peers: Peers::default(),
-            ways: Ways::default(),
+            ways: NextHops::default(),
             inbound: InboundLinks::default(),
             returns: ReturnLinks::default(),
             metrics: Arc::new(Metrics::new()),

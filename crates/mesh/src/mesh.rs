@@ -7,11 +7,11 @@ use crate::{
     limits::{CALL_DEADLINE_MAX, SHUTDOWN_WAIT},
     link::Answer,
     listen,
-    local::{Identity, Local, Parts},
+    local::{Dependencies, Identity, Local},
     relaying,
     secret::Secret,
     snapshot::{self, Outgoing, SnapshotHandler},
-    ways::{self, Way},
+    ways::{self, NextHop},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -93,7 +93,7 @@ impl Mesh {
         let listener = bind(config.listen)?;
         let failed = |source| MeshError::Listen { address: "the bound listener".to_owned(), source };
         let address = listener.local_addr().map_err(failed)?;
-        let local = Arc::new(Local::new(Parts {
+        let local = Arc::new(Local::new(Dependencies {
             name: config.me.name,
             cluster_name: config.cluster_name,
             secret: config.secret.as_deref().map(Secret::new),
@@ -190,7 +190,7 @@ impl Mesh {
     }
 
     /// Asks a peer and waits for the answer until the deadline. A peer whose link has been down for a while is asked over
-    /// a common node, where there is one.
+    /// a relay, where there is one.
     ///
     /// # Errors
     /// See [`CallError`]; it tells whether the call was handled.
@@ -267,11 +267,11 @@ impl Mesh {
 
     /// The peers that calls have a way to, as they change.
     #[must_use]
-    pub fn reached_watch(&self) -> watch::Receiver<BTreeMap<NodeId, Way>> {
+    pub fn reached_watch(&self) -> watch::Receiver<BTreeMap<NodeId, NextHop>> {
         self.local.ways.reached()
     }
 
-    /// The peers that calls go to over a common node, each with that node.
+    /// The peers that calls go to over a relay, each with that node.
     #[must_use]
     pub fn relayed(&self) -> BTreeMap<NodeId, NodeId> {
         self.local.ways.relayed()

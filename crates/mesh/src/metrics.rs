@@ -8,7 +8,7 @@ use rollcall_types::NodeId;
 const CALLS: &str = "rollcall_mesh_calls_total";
 /// Times that a bound of the mesh was reached, by bound.
 const LIMITS: &str = "rollcall_mesh_limits_total";
-/// Calls that went over a common node: out of this node, in to it, and through it for two others.
+/// Calls that went over a relay: out of this node, in to it, and through it for two others.
 const RELAYED: &str = "rollcall_mesh_relayed_total";
 /// Calls received from other nodes.
 const RECEIVED: &str = "rollcall_mesh_calls_received_total";
@@ -26,7 +26,7 @@ const REJECTED: &str = "rollcall_mesh_peers_rejected_total";
 const SNAPSHOT_SENT: &str = "rollcall_mesh_snapshot_sent_bytes_total";
 /// Bytes of snapshots received from other nodes.
 const SNAPSHOT_RECEIVED: &str = "rollcall_mesh_snapshot_received_bytes_total";
-/// 1 while calls to a peer go over a common node, 0 once they no longer do; ids of both.
+/// 1 while calls to a peer go over a relay, 0 once they no longer do; ids of both.
 const RELAYED_PAIRS: &str = "rollcall_mesh_relayed_pairs";
 
 /// The handles of one mesh.
@@ -60,11 +60,11 @@ pub(crate) struct Metrics {
     pub(crate) replies_full: Counter,
     /// Too many snapshots arrived at once.
     pub(crate) snapshots_full: Counter,
-    /// Calls of this node that left over a common node.
+    /// Calls of this node that left over a relay.
     pub(crate) relayed_out: Counter,
-    /// Calls of others that came over a common node.
+    /// Calls of others that came over a relay.
     pub(crate) relayed_in: Counter,
-    /// Calls that this node passed on, as the common node of two others.
+    /// Calls that this node passed on, as the relay of two others.
     pub(crate) relayed_through: Counter,
     /// Too much of one peer was being passed on.
     pub(crate) relay_full: Counter,
@@ -100,7 +100,7 @@ impl Metrics {
         }
     }
 
-    /// Notes that calls to a peer go over a common node, or no longer do.
+    /// Notes that calls to a peer go over a relay, or no longer do.
     pub(crate) fn relayed_pair(peer: NodeId, over: NodeId, relayed: bool) {
         gauge!(RELAYED_PAIRS, "peer" => peer.to_string(), "over" => over.to_string()).set(f64::from(u8::from(relayed)));
     }

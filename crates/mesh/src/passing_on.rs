@@ -1,4 +1,4 @@
-//! Calls that pass a common node: this node as the one in the middle, and as the one that they are for. A node in the
+//! Calls that pass a relay: this node as the one in the middle, and as the one that they are for. A node in the
 //! middle passes on for members only, to peers that its own link reaches, and never what was passed on already.
 
 use crate::{limits::RELAY_BYTES_MAX, link::Answer, local::Local, ways};
@@ -49,7 +49,7 @@ fn result_of(error: CallError) -> reply::Result {
     match error {
         CallError::Refused(sentence) => reply::Result::Refused(sentence),
         CallError::Unreachable(why) => reply::Result::NotPassedOn(why),
-        CallError::Full => reply::Result::NotPassedOn("the link of the common node is full".to_owned()),
+        CallError::Full => reply::Result::NotPassedOn("the link of the relay is full".to_owned()),
         CallError::Unknown(why) => reply::Result::Unanswered(why),
     }
 }
@@ -88,7 +88,7 @@ impl Passing {
     }
 }
 
-/// The call of another node that a common node has passed on, and whose it is.
+/// The call of another node that a relay has passed on, and whose it is.
 ///
 /// # Errors
 /// A sentence, where it does not count.

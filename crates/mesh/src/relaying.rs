@@ -43,7 +43,7 @@ impl LinkStates {
         }
     }
 
-    /// The peers that are to be relayed to, where there is a common node.
+    /// The peers that are to be relayed to, where there is a relay.
     fn wanting(&self, relayed: &BTreeMap<NodeId, NodeId>, now: Instant) -> BTreeSet<NodeId> {
         let wants = |(peer, state): (&NodeId, &LinkState)| {
             let lasts = now.duration_since(state.since);
@@ -62,7 +62,7 @@ impl LinkStates {
 /// Whom the connected peers reach, as they said; `None` of one that is silent, or has not said yet.
 type Reach = BTreeMap<NodeId, Option<BTreeSet<NodeId>>>;
 
-/// The common node for a peer: the present one while it reaches the peer, else the lowest that does, else the present one
+/// The relay for a peer: the present one while it reaches the peer, else the lowest that does, else the present one
 /// as long as its link is up and it has not said otherwise.
 fn common_node(peer: NodeId, present: Option<NodeId>, reach: &Reach) -> Option<NodeId> {
     let reaches = |node: &NodeId| reach.get(node).and_then(Option::as_ref).is_some_and(|set| set.contains(&peer));

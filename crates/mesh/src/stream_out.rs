@@ -3,7 +3,7 @@
 //! Some batches are under way at once, in one lane, so that they arrive in order. When a call fails its outcome is
 //! unknown and everything that is not acknowledged goes again under the same numbers; the receiver takes each number
 //! once. A receiver that does not know the stream, or lacks something, is told the opening first. Which way a batch goes,
-//! by the peer's own link or over a common node, is the mesh's business, and may change between two batches. What the
+//! by the peer's own link or over a relay, is the mesh's business, and may change between two batches. What the
 //! items mean belongs to the shells above.
 
 use crate::{

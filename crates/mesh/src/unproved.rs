@@ -21,16 +21,16 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Room {
     places: Arc<Semaphore>,
     /// The oldest first.
-    unproved: Mutex<VecDeque<Unproved>>,
+    unproved: Mutex<VecDeque<Unauthenticated>>,
 }
 
-struct Unproved {
+struct Unauthenticated {
     since: Instant,
     session: Weak<Session>,
     leave: CancellationToken,
 }
 
-impl Unproved {
+impl Unauthenticated {
     /// It is still there, and has nothing proved.
     fn waits(&self) -> bool {
         !self.leave.is_cancelled() && self.session.upgrade().is_some_and(|session| !session.is_accepted())
@@ -69,7 +69,7 @@ impl Room {
         while unproved.front().is_some_and(|one| !one.waits()) {
             unproved.pop_front();
         }
-        unproved.push_back(Unproved { since: Instant::now(), session: Arc::downgrade(session), leave });
+        unproved.push_back(Unauthenticated { since: Instant::now(), session: Arc::downgrade(session), leave });
     }
 
     /// Asks the oldest one to leave if it has had its time. How long to wait before the next look.
@@ -80,7 +80,7 @@ impl Room {
             if oldest.waits() && !stays.is_zero() {
                 return stays;
             }
-            let asked = unproved.pop_front().filter(Unproved::waits);
+            let asked = unproved.pop_front().filter(Unauthenticated::waits);
             if let Some(asked) = asked {
                 asked.leave.cancel();
                 break;

@@ -1,4 +1,4 @@
-//! By which way calls to each peer go: a link, or a common node. What does not belong here: who decides it
+//! By which way calls to each peer go: a link, or a relay. What does not belong here: who decides it
 //! (`relaying.rs`), and how a call is passed on (`passing_on.rs`).
 
 use crate::{link::Answer, local::Local, metrics::Metrics};
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 /// The way to a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Way {
+pub enum NextHop {
     /// A link to it, whoever dialled it.
     Link,
     /// Over this node, which both reach.
@@ -23,31 +23,31 @@ pub enum Way {
 
 /// The present ways.
 #[derive(Default)]
-pub(crate) struct Ways {
+pub(crate) struct NextHops {
     chosen: Mutex<Chosen>,
     /// The peers that calls have a way to.
-    reached: watch::Sender<BTreeMap<NodeId, Way>>,
+    reached: watch::Sender<BTreeMap<NodeId, NextHop>>,
 }
 
 /// What was decided last.
 #[derive(Default)]
 struct Chosen {
-    /// The common node of each peer that is relayed to.
+    /// The relay of each peer that is relayed to.
     over: BTreeMap<NodeId, NodeId>,
     /// The peers whose links are up and have not gone silent.
     answering: BTreeSet<NodeId>,
 }
 
-impl Ways {
-    pub(crate) fn reached(&self) -> watch::Receiver<BTreeMap<NodeId, Way>> {
+impl NextHops {
+    pub(crate) fn reached(&self) -> watch::Receiver<BTreeMap<NodeId, NextHop>> {
         self.reached.subscribe()
     }
 
-    pub(crate) fn way(&self, peer: NodeId) -> Option<Way> {
+    pub(crate) fn way(&self, peer: NodeId) -> Option<NextHop> {
         self.reached.borrow().get(&peer).copied()
     }
 
-    /// The peers that are relayed to, each with its common node.
+    /// The peers that are relayed to, each with its relay.
     pub(crate) fn relayed(&self) -> BTreeMap<NodeId, NodeId> {
         self.chosen.lock().over.clone()
     }
@@ -76,12 +76,12 @@ impl Ways {
         for (peer, node) in before.iter().filter(|(peer, node)| over.get(peer) != Some(node)) {
             Metrics::relayed_pair(*peer, *node, false);
             if !over.contains_key(peer) {
-                tracing::info!(%peer, over = %node, "calls go over the common node no more");
+                tracing::info!(%peer, over = %node, "calls go over the relay no more");
             }
         }
         for (peer, node) in over.iter().filter(|(peer, node)| before.get(peer) != Some(node)) {
             Metrics::relayed_pair(*peer, *node, true);
-            tracing::info!(%peer, over = %node, "no link: calls go over a common node");
+            tracing::info!(%peer, over = %node, "no link: calls go over a relay");
         }
     }
 
@@ -90,9 +90,9 @@ impl Ways {
         // Under the lock, so that the last one to look tells the last state.
         let chosen = self.chosen.lock();
         let up = connected.borrow().clone();
-        let mut now: BTreeMap<NodeId, Way> = up.iter().map(|peer| (*peer, Way::Link)).collect();
+        let mut now: BTreeMap<NodeId, NextHop> = up.iter().map(|peer| (*peer, NextHop::Link)).collect();
         let over = chosen.over.iter().filter(|(_, node)| up.contains(node));
-        now.extend(over.map(|(peer, node)| (*peer, Way::Over(*node))));
+        now.extend(over.map(|(peer, node)| (*peer, NextHop::Over(*node))));
         self.reached.send_if_modified(|reached| {
             let differs = *reached != now;
             if differs {
@@ -108,7 +108,7 @@ pub(crate) fn begin(local: &Local, to: NodeId, request: Request, deadline: Durat
     let Some(peer) = local.peers.get(to) else {
         return Err(CallError::Unreachable(format!("node {to} is no peer of this node")));
     };
-    if let Some(Way::Over(node)) = local.ways.way(to)
+    if let Some(NextHop::Over(node)) = local.ways.way(to)
         && let Some(common) = local.peers.get(node)
     {
         match common.begin(local, enveloped(Kind::Relay, to, request.clone()), deadline) {

@@ -4,7 +4,7 @@
 use crate::{
     acknowledgements::Acknowledgements,
     authentication::Authentication,
-    first::{First, HoldingBack},
+    first::{HoldingBack, PendingStep},
     outbound::{NotSent, Outbound},
     publishing::Slowed,
     refused::Asking,
@@ -27,7 +27,7 @@ pub(crate) struct Engine {
     pub(crate) slowed: Option<Box<Slowed>>,
     /// Since when nothing is read from the client, whatever it sends.
     pub(crate) unread_since: Option<BootTime>,
-    pub(crate) first: Option<Box<First>>,
+    pub(crate) first: Option<Box<PendingStep>>,
     /// While a SUBSCRIBE is not answered.
     holding_back: Option<HoldingBack>,
     pub(crate) verdicts: Verdicts,
@@ -58,7 +58,7 @@ enum Step {
 }
 
 /// What a connection is made of.
-pub(crate) struct Parts {
+pub(crate) struct Dependencies {
     pub(crate) outbound: Outbound,
     pub(crate) closed: SocketClosed,
     pub(crate) session: Connection,
@@ -69,7 +69,7 @@ pub(crate) struct Parts {
 }
 
 impl Engine {
-    pub(crate) fn new(parts: Parts) -> Self {
+    pub(crate) fn new(parts: Dependencies) -> Self {
         Engine {
             outbound: parts.outbound,
             closed: parts.closed,
@@ -132,7 +132,7 @@ impl Engine {
         }
         let step = self.carry_out(event);
         // One that the other nodes are told of goes on: what is retained is asked for with the SUBACK.
-        if !matches!(self.first.as_deref(), Some(First::Subscribe { .. })) {
+        if !matches!(self.first.as_deref(), Some(PendingStep::Subscribe { .. })) {
             self.holding_back = None;
         }
         step

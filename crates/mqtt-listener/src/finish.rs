@@ -3,7 +3,7 @@
 
 use crate::{
     connection::Engine,
-    first::First,
+    first::PendingStep,
     metrics::Unanswered,
     refused::{self, NotOpened},
     verdicts::Verdicts,
@@ -61,7 +61,7 @@ impl Engine {
                 // The socket is counted out before anything is waited for.
                 drop(self);
                 settle(&broker, &connection, verdicts).await;
-                if let Some(First::Publish { receipt: Some(receipt), steps, .. }) = first.map(|first| *first) {
+                if let Some(PendingStep::Publish { receipt: Some(receipt), steps, .. }) = first.map(|first| *first) {
                     broker.settle_late(&connection, receipt, Published::First(steps).verdict().await);
                 }
             }

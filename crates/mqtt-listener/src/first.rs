@@ -1,7 +1,7 @@
 //! What has to be done before anything else of a client is looked at, so that its packets keep their order.
 
 use crate::connection::Engine;
-use rollcall_broker::{Broker, Connection, FirstSteps, LaterAnswers, Published, Subscribed};
+use rollcall_broker::{BeforeDelivery, Broker, Connection, LaterAnswers, Published, Subscribed};
 use rollcall_session::{Event, ReasonCode, Receipt, RequestedSubscription, SubscribeAnswer};
 use rollcall_types::Message;
 use std::{
@@ -13,9 +13,9 @@ use std::{
 };
 
 /// One such thing. Nothing is read from the client meanwhile.
-pub(crate) enum First {
+pub(crate) enum PendingStep {
     /// A publish that is committed or looked up elsewhere before it is handed on.
-    Publish { message: Arc<Message>, receipt: Option<Receipt>, steps: FirstSteps },
+    Publish { message: Arc<Message>, receipt: Option<Receipt>, steps: BeforeDelivery },
     /// A SUBSCRIBE that the other nodes are told of.
     Subscribe {
         packet_id: NonZeroU16,
@@ -31,11 +31,11 @@ pub(crate) enum Done {
     Answered(Vec<SubscribeAnswer>),
 }
 
-impl First {
+impl PendingStep {
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Done> {
         match self {
-            First::Publish { steps, .. } => Pin::new(steps).poll(cx).map(Done::HandedOn),
-            First::Subscribe { answers, .. } => Pin::new(answers).poll(cx).map(Done::Answered),
+            PendingStep::Publish { steps, .. } => Pin::new(steps).poll(cx).map(Done::HandedOn),
+            PendingStep::Subscribe { answers, .. } => Pin::new(answers).poll(cx).map(Done::Answered),
         }
     }
 }
@@ -54,7 +54,7 @@ impl Engine {
         match subscribed {
             Subscribed::Now(answers) => Some(Event::Subscribed { packet_id, subscription_id, filters, answers }),
             Subscribed::Later(answers) => {
-                self.first = Some(Box::new(First::Subscribe { packet_id, subscription_id, filters, answers }));
+                self.first = Some(Box::new(PendingStep::Subscribe { packet_id, subscription_id, filters, answers }));
                 None
             }
         }
@@ -63,14 +63,16 @@ impl Engine {
     /// What had to come first is done.
     pub(crate) fn first_is_done(&mut self, done: Done) -> Option<Event> {
         match (*self.first.take()?, done) {
-            (First::Publish { message, receipt, .. }, Done::HandedOn(published)) => {
+            (PendingStep::Publish { message, receipt, .. }, Done::HandedOn(published)) => {
                 self.published(&message, receipt, published)
             }
-            (First::Subscribe { packet_id, subscription_id, filters, .. }, Done::Answered(answers)) => {
+            (PendingStep::Subscribe { packet_id, subscription_id, filters, .. }, Done::Answered(answers)) => {
                 Some(Event::Subscribed { packet_id, subscription_id, filters, answers })
             }
             // Each comes to its own.
-            (First::Publish { .. }, Done::Answered(_)) | (First::Subscribe { .. }, Done::HandedOn(_)) => None,
+            (PendingStep::Publish { .. }, Done::Answered(_)) | (PendingStep::Subscribe { .. }, Done::HandedOn(_)) => {
+                None
+            }
         }
     }
 }

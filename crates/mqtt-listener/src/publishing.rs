@@ -1,7 +1,7 @@
 //! The way of a client's publish through the broker, as far as it concerns the connection: what comes first, what waits and
 //! is tried again, and what the machine is told. What is tried again may also be an UNSUBSCRIBE.
 
-use crate::{connection::Engine, first::First};
+use crate::{connection::Engine, first::PendingStep};
 use rollcall_broker::{OverRate, Published};
 use rollcall_session::{Event, PublishVerdict, Receipt, UnsubscribeAnswer, UserProperties};
 use rollcall_types::Message;
@@ -50,7 +50,7 @@ impl Engine {
     ) -> Option<Event> {
         let published = match published {
             Published::First(steps) => {
-                self.first = Some(Box::new(First::Publish { message: message.clone(), receipt, steps }));
+                self.first = Some(Box::new(PendingStep::Publish { message: message.clone(), receipt, steps }));
                 return None;
             }
             published => published,

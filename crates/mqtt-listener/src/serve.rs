@@ -2,7 +2,7 @@
 
 use crate::{
     config::{Shared, Transport},
-    connection::{Engine, Parts},
+    connection::{Dependencies, Engine},
     crowd::crowded_out,
     layers::{self, Opened},
     metrics::Unanswered,
@@ -52,7 +52,7 @@ pub(crate) async fn serve(accepted: Accepted, shared: Shared) {
         Err(ended) => return refused::tell(&shared.broker, ended, None),
     };
     let wire = Wire::new(shared.limits.packet_bytes_max, shared.names, shared.reason_strings);
-    let engine = Engine::new(Parts {
+    let engine = Engine::new(Dependencies {
         outbound: Outbound::new(io, wire, gate, transport),
         closed,
         session: Connection::new(shared.limits, rand::random(), opened),

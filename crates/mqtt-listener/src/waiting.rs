@@ -33,7 +33,7 @@ enum Happened {
     /// A slowed client may try again.
     Retry,
     /// What had to come first is done.
-    First(Done),
+    PendingStep(Done),
     /// The write buffer has room again.
     Flushed,
 }
@@ -60,7 +60,7 @@ impl Engine {
                         return event;
                     }
                 }
-                Happened::First(done) => {
+                Happened::PendingStep(done) => {
                     if let Some(event) = self.first_is_done(done) {
                         return event;
                     }
@@ -135,7 +135,7 @@ impl Engine {
         }
         if let Some(first) = &mut self.first {
             if let Poll::Ready(done) = first.poll(cx) {
-                return Poll::Ready(Happened::First(done));
+                return Poll::Ready(Happened::PendingStep(done));
             }
             return self.poll_unread(cx);
         }

@@ -4,7 +4,7 @@ use crate::{parts, peer_publisher::Routes};
 use bytes::Bytes;
 use metrics::{Counter, counter};
 use prost::Message as _;
-use rollcall_contracts::{DeliveryTarget, Part, PartTaken};
+use rollcall_contracts::{DeliveryTarget, NodeDelivery, PartTaken};
 use rollcall_mesh::{StreamTarget, Taken};
 use rollcall_proto::{PartialMessage, StreamItem, stream_item::Item};
 use rollcall_raft::payload;
@@ -15,18 +15,18 @@ use std::{sync::Arc, time::Duration};
 const RECEIVED: &str = "rollcall_peer_messages_received_total";
 
 /// Hands what comes to this node's subscribers, and to its view of the peers' routes.
-pub(crate) struct FromPeers {
+pub(crate) struct StreamReceiver {
     broker: Arc<dyn DeliveryTarget>,
     routes: Arc<Routes>,
     received: Counter,
 }
 
-impl FromPeers {
+impl StreamReceiver {
     pub(crate) fn new(broker: Arc<dyn DeliveryTarget>, routes: Arc<Routes>) -> Self {
-        FromPeers { broker, routes, received: counter!(RECEIVED) }
+        StreamReceiver { broker, routes, received: counter!(RECEIVED) }
     }
 
-    fn deliver(&self, from: NodeId, message: &[u8], waited: Duration, part: &Part) -> Taken {
+    fn deliver(&self, from: NodeId, message: &[u8], waited: Duration, part: &NodeDelivery) -> Taken {
         let mut message: Message = match payload::decode(message) {
             Ok(message) => message,
             Err(error) => return unreadable(from, &error),
@@ -44,7 +44,7 @@ impl FromPeers {
 
     fn partial(&self, from: NodeId, partial: PartialMessage, waited: Duration) -> Taken {
         let texts = |texts: Vec<String>| texts.into_iter().map(Arc::from).collect();
-        let part = Part {
+        let part = NodeDelivery {
             plain: partial.plain,
             groups: texts(partial.groups),
             except: partial.other_groups.then(|| texts(partial.except)),
@@ -55,13 +55,13 @@ impl FromPeers {
     }
 }
 
-impl StreamTarget for FromPeers {
+impl StreamTarget for StreamReceiver {
     fn take(&self, from: NodeId, item: Bytes, waited: Duration) -> Taken {
         if item.is_empty() {
             return Taken::Yes;
         }
         match StreamItem::decode(item).map(|item| item.item) {
-            Ok(Some(Item::Message(message))) => self.deliver(from, &message, waited, &Part::plain()),
+            Ok(Some(Item::Message(message))) => self.deliver(from, &message, waited, &NodeDelivery::plain()),
             Ok(Some(Item::Partial(partial))) => self.partial(from, partial, waited),
             Ok(Some(Item::RouteChange(change))) => self.routes.change(from, change),
             Ok(Some(Item::Routes(part))) => self.routes.part(from, part),

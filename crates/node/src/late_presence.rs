@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use rollcall_contracts::{
     ClaimError, ClaimGranted, ClaimKnown, ClientsPage, ClientsQuestion, EndingKind, FeedBatch, FeedError, FeedsKnown,
-    KeepAliveRecorded, PresenceAnswer, PresenceFeeds, PresenceQuestions, PresenceStore, Recorded, StatusAnswer,
+    KeepAliveRecorded, PresenceAnswer, PresenceFeeds, PresenceQueries, PresenceStore, Recorded, StatusAnswer,
     StatusError, StatusInbox,
 };
 use rollcall_presence::{ClaimDetails, OwedWill};
@@ -27,7 +27,7 @@ const TELL_WITHIN: Duration = Duration::from_millis(500);
 /// Most displaced owners being told at once; beyond it the feed alone tells them.
 const TELLING_MAX: usize = 4096;
 
-/// [`PresenceStore`], [`PresenceQuestions`] and [`PresenceFeeds`] of this node; empty until [`Self::set`].
+/// [`PresenceStore`], [`PresenceQueries`] and [`PresenceFeeds`] of this node; empty until [`Self::set`].
 #[derive(Default)]
 pub(crate) struct LatePresence {
     replication: OnceLock<Arc<Replication>>,
@@ -162,7 +162,7 @@ impl PresenceStore for LatePresence {
 }
 
 #[async_trait]
-impl PresenceQuestions for LatePresence {
+impl PresenceQueries for LatePresence {
     async fn statuses(&self, client_ids: Vec<ClientId>) -> Result<Vec<StatusAnswer>, StatusError> {
         self.answering()?.questions().statuses(client_ids).await
     }

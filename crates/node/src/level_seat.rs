@@ -5,7 +5,7 @@
 
 use parking_lot::Mutex;
 use rollcall_broker::Broker;
-use rollcall_contracts::{InstanceLevel, LevelUse, OfLevels};
+use rollcall_contracts::{CapacityLimit, LevelUse, OfCapacities};
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -21,15 +21,15 @@ const LATELY: Duration = Duration::from_secs(5);
 const ANSWERS_WAITED_FOR: u32 = 20;
 
 /// See the module.
-pub(crate) struct NodeLevels {
+pub(crate) struct CapacityShare {
     broker: Arc<Broker>,
     /// The instance's limits as this node is configured; 0: none.
-    limits: OfLevels<u32>,
+    limits: OfCapacities<u32>,
     state: Mutex<State>,
 }
 
 struct State {
-    levels: OfLevels<Part>,
+    levels: OfCapacities<Part>,
     since: Instant,
     /// Answers since the lease began.
     answers: u32,
@@ -50,19 +50,19 @@ struct Part {
     asked_at: Instant,
 }
 
-impl NodeLevels {
+impl CapacityShare {
     /// Where there is a limit, nobody is let in before the first grant.
-    pub(crate) fn new(limits: OfLevels<u32>, even: OfLevels<u32>, broker: Arc<Broker>) -> Self {
+    pub(crate) fn new(limits: OfCapacities<u32>, even: OfCapacities<u32>, broker: Arc<Broker>) -> Self {
         let now = Instant::now();
         let levels = even.map(|even| Part { at_most: 0, even, is_even: false, before: 0, asked: 0, asked_at: now });
         let state = Mutex::new(State { levels, since: now, answers: 0 });
-        let levels = NodeLevels { broker, limits, state };
+        let levels = CapacityShare { broker, limits, state };
         levels.put_in_force(&levels.state.lock());
         levels
     }
 
     /// The even parts are others from now on.
-    pub(crate) fn set_even(&self, even: OfLevels<u32>) {
+    pub(crate) fn set_even(&self, even: OfCapacities<u32>) {
         let mut state = self.state.lock();
         for (part, even) in state.levels.iter_mut().zip(even) {
             part.even = even;
@@ -74,18 +74,18 @@ impl NodeLevels {
     }
 
     /// The instance's limits, by level.
-    pub(crate) fn limits(&self) -> OfLevels<u32> {
+    pub(crate) fn limits(&self) -> OfCapacities<u32> {
         self.limits
     }
 
-    pub(crate) fn said(&self) -> OfLevels<LevelUse> {
+    pub(crate) fn report(&self) -> OfCapacities<LevelUse> {
         let mut state = self.state.lock();
         let counted = state.since.elapsed() >= COUNTED_FOR;
         if counted {
             state.since = Instant::now();
         }
-        let mut said = OfLevels::default();
-        for (place, level) in InstanceLevel::ALL.into_iter().enumerate() {
+        let mut said = OfCapacities::default();
+        for (place, level) in CapacityLimit::ALL.into_iter().enumerate() {
             let (held, asked) = self.broker.instance_use(level);
             let part = &mut state.levels[place];
             if counted {
@@ -104,7 +104,7 @@ impl NodeLevels {
     }
 
     /// True when the leader is to hear soon what became of it.
-    pub(crate) fn granted(&self, granted: OfLevels<Option<u32>>) -> bool {
+    pub(crate) fn apply_grant(&self, granted: OfCapacities<Option<u32>>) -> bool {
         let mut state = self.state.lock();
         state.answers = state.answers.saturating_add(1);
         let mut changed = false;
@@ -118,12 +118,12 @@ impl NodeLevels {
     }
 
     /// Whether it begins and there is no room yet.
-    pub(crate) fn waits(&self) -> bool {
+    pub(crate) fn is_starved(&self) -> bool {
         self.lacks(&self.state.lock())
     }
 
     /// The lease is over, and so are the grants.
-    pub(crate) fn over(&self) {
+    pub(crate) fn revoke(&self) {
         let mut state = self.state.lock();
         state.answers = 0;
         state.levels.iter_mut().for_each(|part| (part.at_most, part.is_even) = (0, false));

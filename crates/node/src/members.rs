@@ -5,7 +5,7 @@ use crate::{
     config::Config,
     formation::Greeting,
     late_presence::LatePresence,
-    peer_publisher::Publisher,
+    peer_publisher::Forwarder,
     quota_seat::NodeQuota,
     settings::{even_levels, even_rates},
     told_routes::Standing,
@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Members {
     pub(crate) replication: Arc<Replication>,
     pub(crate) mesh: Arc<Mesh>,
-    pub(crate) publisher: Arc<Publisher>,
+    pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) greeting: Arc<Greeting>,
     pub(crate) quota: Arc<NodeQuota>,
     pub(crate) presence: Arc<LatePresence>,
@@ -82,7 +82,7 @@ impl Members {
             if standings.as_ref() != Some(&now) {
                 let (me, mut others) = now.clone();
                 others.remove(&groups.me());
-                self.publisher.set_members(me, &others);
+                self.forwarder.set_members(me, &others);
                 standings = Some(now);
             }
         }

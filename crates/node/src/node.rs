@@ -19,13 +19,13 @@ use crate::{
     introduction::Introducing,
     late_presence::LatePresence,
     late_retained::LateRetained,
-    level_seat::NodeLevels,
+    level_seat::CapacityShare,
     management::Management,
     members::Members,
     mesh_certificates, metrics_text,
     owner_links::MeshOwnerLinks,
-    peer_calls::{Parts, PeerCalls},
-    peer_publisher::{COMPARE_EVERY, Publisher},
+    peer_calls::{PeerCalls, PeerDependencies},
+    peer_publisher::{COMPARE_EVERY, Forwarder},
     quota_seat::NodeQuota,
     readiness::{Log, Looked, NodeReadiness},
     serving::Serving,
@@ -40,8 +40,8 @@ use rollcall_cluster::{
     DirectoryId, FormedCluster, Founding, FoundingMember, Hello, Introduction, KnownMember, LeaseTerms, Process,
 };
 use rollcall_contracts::EnhancedAuthenticator;
-use rollcall_controller::{LeaderDuties, NodeLeaseGate, stay_informed};
-use rollcall_http_gateway::{Addresses, Gateway, GatewayParts};
+use rollcall_controller::{LeaseManager, NodeLeaseGate, stay_informed};
+use rollcall_http_gateway::{Addresses, Dependencies, Gateway};
 use rollcall_mesh::Mesh;
 use rollcall_raft::{FeedSink, GroupsConfig, Replication, payload};
 use rollcall_storage::{DataDirectory, Store};
@@ -89,7 +89,7 @@ struct Shell {
     management: Arc<Management>,
     backups: Arc<ReplicatedBackups>,
     access: Arc<ReplicatedAccess>,
-    publisher: Arc<Publisher>,
+    forwarder: Arc<Forwarder>,
     broker: Arc<Broker>,
     certificates: Option<Arc<Certificates>>,
     devices: Arc<ReplicatedDevices>,
@@ -122,7 +122,7 @@ impl Node {
         let accounts = Arc::new(ReplicatedAccounts::new(settings::allow_by_default(&config)));
         let gate = Arc::new(NodeLeaseGate::new(terms));
         let readiness = Arc::new(NodeReadiness::new(log.complaint));
-        let publisher = Arc::new(Publisher::new(settings::shared_strategy(&config)));
+        let forwarder = Arc::new(Forwarder::new(settings::shared_strategy(&config)));
         let management = Arc::new(Management::new(config.node.name.clone()));
         let backups = Arc::new(ReplicatedBackups::new(config.node.name.clone()));
         let access = Arc::new(ReplicatedAccess::new(config.node.name.clone(), settings::offers_scram(&config)));
@@ -136,15 +136,15 @@ impl Node {
             presence.clone(),
             gate.clone(),
             admission.clone(),
-            publisher.clone(),
+            forwarder.clone(),
             Arc::new(MemorySessions::default()),
         );
-        broker.set_routes(publisher.clone());
+        broker.set_routes(forwarder.clone());
         devices.tell_by(&broker);
         broker.set_authenticators(authenticators::offered(&config.auth, &admission).chain(methods).collect());
         let expected = config.cluster.expect_nodes;
         let even = settings::even_levels(&config, expected);
-        let levels = NodeLevels::new(settings::level_limits(&config), even, Arc::clone(&broker));
+        let levels = CapacityShare::new(settings::level_limits(&config), even, Arc::clone(&broker));
         let (rates, even) = (settings::instance_rates(&config), settings::even_rates(&config, expected));
         let burst_percent = config.limits.effective().burst_percent;
         let quota = Arc::new(NodeQuota::new(rates, burst_percent, even, admission.clone(), levels));
@@ -154,7 +154,7 @@ impl Node {
         let leaving = Arc::new(leaving);
         let gateway = Gateway::start(
             settings::gateway(&config, certificates.clone()),
-            GatewayParts {
+            Dependencies {
                 presence: presence.clone(),
                 questions: presence.clone(),
                 feeds: presence.clone(),
@@ -182,7 +182,7 @@ impl Node {
         mesh.set_snapshot_handler(calls.clone());
         mesh.set_join_handler(calls.clone());
         let mesh = Arc::new(mesh);
-        publisher.set_mesh(Arc::clone(&mesh));
+        forwarder.set_mesh(Arc::clone(&mesh));
         let mesh_files = config.cluster.tls.as_ref();
         let mesh_certificates =
             mesh_files.map(|files| mesh_certificates::watch(files, Arc::clone(&mesh), WATCH_EVERY)).transpose()?;
@@ -203,7 +203,7 @@ impl Node {
             management,
             backups,
             access,
-            publisher,
+            forwarder,
             broker,
             certificates,
             devices,
@@ -268,19 +268,19 @@ impl Shell {
         }
         let peers = founding.members.iter().map(|m| (m.id, m.addresses.mesh.clone())).collect();
         self.mesh.identify(me, founding.cluster_id.clone());
-        self.publisher.identify(me);
+        self.forwarder.identify(me);
         self.connect_peers(me, peers);
         let config = self.groups_config(&founding);
         let replication =
             Replication::start(me, founding::topology(&founding), store.clone().into(), self.mesh.clone(), config)
                 .await?;
         let (rates, levels) = (settings::instance_rates(&self.config), settings::level_limits(&self.config));
-        let duties = Arc::new(LeaderDuties::new(Arc::clone(&replication), self.terms, rates, levels));
-        self.calls.set(Parts {
+        let duties = Arc::new(LeaseManager::new(Arc::clone(&replication), self.terms, rates, levels));
+        self.calls.set(PeerDependencies {
             replication: Arc::clone(&replication),
             duties: Arc::clone(&duties),
             broker: Arc::clone(&self.broker),
-            routes: self.publisher.routes(),
+            routes: self.forwarder.routes(),
         });
         self.presence.set(Arc::clone(&replication));
         self.accounts.set(Arc::clone(&replication));
@@ -300,8 +300,8 @@ impl Shell {
         self.retained.set(replication.retained().clone());
         replication.groups().set_connections(self.broker.clone());
         self.broker.set_owner_links(Arc::new(MeshOwnerLinks(Arc::clone(replication.groups()))));
-        let (groups, publisher) = (Arc::clone(replication.groups()), Arc::clone(&self.publisher));
-        self.broker.set_session_links(Arc::new(MeshSessionLinks { groups, publisher }));
+        let (groups, forwarder) = (Arc::clone(replication.groups()), Arc::clone(&self.forwarder));
+        self.broker.set_session_links(Arc::new(MeshSessionLinks { groups, forwarder }));
         let reconcile = Arc::new(Notify::new());
         let events = Arc::new(EventFeeds::new(Arc::clone(&self.broker), Arc::clone(replication.groups())));
         self.broker.set_event_progress(events.marks.clone());
@@ -327,7 +327,7 @@ impl Shell {
         let members = Members {
             replication: Arc::clone(&replication),
             mesh: Arc::clone(&self.mesh),
-            publisher: Arc::clone(&self.publisher),
+            forwarder: Arc::clone(&self.forwarder),
             greeting: Arc::clone(&self.greeting),
             quota: Arc::clone(&self.quota),
             presence: Arc::clone(&self.presence),
@@ -335,8 +335,8 @@ impl Shell {
             hello: self.hello(),
         };
         tasks.spawn(members.follow(background.clone()));
-        let (publisher, ended) = (Arc::clone(&self.publisher), background.clone());
-        tasks.spawn(async move { publisher.compare_now_and_then(COMPARE_EVERY, ended).await });
+        let (forwarder, ended) = (Arc::clone(&self.forwarder), background.clone());
+        tasks.spawn(async move { forwarder.compare_now_and_then(COMPARE_EVERY, ended).await });
         let sys_interval = Duration::from_secs(u64::from(self.config.telemetry.sys_interval_s));
         tasks.spawn(serve_subscribers(Arc::clone(&self.broker), sys_interval, background.clone()));
         let duty = Arc::clone(&duties);
@@ -360,7 +360,7 @@ impl Shell {
         tasks.wait().await;
         replication.hand_leadership_over().await;
         self.presence.shutdown().await;
-        self.publisher.shutdown().await;
+        self.forwarder.shutdown().await;
         replication.shutdown().await;
         store.close();
         result
@@ -369,7 +369,7 @@ impl Shell {
     fn serving(
         &self,
         replication: &Arc<Replication>,
-        duties: Arc<LeaderDuties>,
+        duties: Arc<LeaseManager>,
         reconcile: Arc<Notify>,
         events: Arc<EventFeeds>,
         introducing: Introducing,
@@ -380,7 +380,7 @@ impl Shell {
             gate: Arc::clone(&self.gate),
             quota: Arc::clone(&self.quota),
             broker: Arc::clone(&self.broker),
-            publisher: Arc::clone(&self.publisher),
+            forwarder: Arc::clone(&self.forwarder),
             readiness: Arc::clone(&self.readiness),
             listeners: settings::listeners(&self.config, self.certificates.clone()),
             directory: DirectoryId(self.directory.id().0),

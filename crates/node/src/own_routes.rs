@@ -14,14 +14,14 @@ const PART_BYTES: usize = 256 * 1024;
 
 /// What this node tells. Whoever changes it queues what follows before the next one does.
 #[derive(Default)]
-pub(crate) struct Own {
+pub(crate) struct LocalRoutes {
     routes: OwnRoutes,
     incarnation: Incarnation,
     /// The other nodes that serve, or may soon, as this one knows them.
     live: BTreeMap<NodeId, Incarnation>,
 }
 
-impl Own {
+impl LocalRoutes {
     /// The nodes that serve, and this node's incarnation. Those that must be told all routes anew: all others, when this
     /// node begins an incarnation; otherwise those that began one.
     pub(crate) fn set_live(&mut self, me: Incarnation, live: &BTreeMap<NodeId, Incarnation>) -> Vec<NodeId> {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use rollcall_contracts::Part;
+use rollcall_contracts::NodeDelivery;
 use rollcall_proto::{NotServed, PartialMessage, StreamItem, stream_item::Item};
 use rollcall_raft::payload;
 use rollcall_types::Message;
@@ -36,8 +36,8 @@ impl Items {
     }
 
     /// The item for a peer.
-    pub(crate) fn for_part(&self, part: &Part) -> Bytes {
-        if *part == Part::plain() {
+    pub(crate) fn for_part(&self, part: &NodeDelivery) -> Bytes {
+        if *part == NodeDelivery::plain() {
             return self.plain.clone();
         }
         let texts = |texts: &[Arc<str>]| texts.iter().map(|text| text.as_ref().to_owned()).collect();
@@ -54,13 +54,13 @@ impl Items {
 }
 
 /// What to answer when these groups of a part were not served.
-pub(crate) fn not_served(part: &Part, unserved: &[Arc<str>]) -> Bytes {
+pub(crate) fn not_served(part: &NodeDelivery, unserved: &[Arc<str>]) -> Bytes {
     let failed = |(place, group)| unserved.contains(group).then(|| u32::try_from(place).ok()).flatten();
     Bytes::from(NotServed { groups: part.groups.iter().enumerate().filter_map(failed).collect() }.encode_to_vec())
 }
 
 /// The groups of a part that a peer did not serve, by its answer; all of them when it is live no more.
-pub(crate) fn failed_groups(part: Part, answer: Option<&Bytes>) -> Vec<Arc<str>> {
+pub(crate) fn failed_groups(part: NodeDelivery, answer: Option<&Bytes>) -> Vec<Arc<str>> {
     let Some(answer) = answer else { return part.groups };
     if answer.is_empty() {
         return Vec::new();
@@ -84,8 +84,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn part(groups: &[&str]) -> Part {
-        Part { groups: groups.iter().map(|group| Arc::from(*group)).collect(), ..Part::none() }
+    fn part(groups: &[&str]) -> NodeDelivery {
+        NodeDelivery { groups: groups.iter().map(|group| Arc::from(*group)).collect(), ..NodeDelivery::none() }
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! What peers ask of this node, and which part answers.
 
-use crate::{from_peers::FromPeers, late_presence::ending_of, owner_links, peer_publisher::Routes};
+use crate::{from_peers::StreamReceiver, late_presence::ending_of, owner_links, peer_publisher::Routes};
 use async_trait::async_trait;
 use bytes::Bytes;
 use prost::Message as _;
 use rollcall_broker::Broker;
 use rollcall_contracts::{ConnectionEnding as _, DeliveryTarget as _, PeerCall, PeerHandler};
-use rollcall_controller::LeaderDuties;
+use rollcall_controller::LeaseManager;
 use rollcall_mesh::{IncomingStreams, SnapshotHandler};
 use rollcall_proto::{ClaimEnded, DeliverRequest, HeartbeatRequest, Kind};
 use rollcall_raft::{Replication, payload};
@@ -14,9 +14,9 @@ use rollcall_types::{ClientId, Epoch, Message, NodeId};
 use std::sync::{Arc, OnceLock};
 
 /// The parts that answer, once they run.
-pub(crate) struct Parts {
+pub(crate) struct PeerDependencies {
     pub(crate) replication: Arc<Replication>,
-    pub(crate) duties: Arc<LeaderDuties>,
+    pub(crate) duties: Arc<LeaseManager>,
     pub(crate) broker: Arc<Broker>,
     pub(crate) routes: Arc<Routes>,
 }
@@ -24,14 +24,14 @@ pub(crate) struct Parts {
 /// Answers peers; refuses until the parts are set.
 #[derive(Default)]
 pub(crate) struct PeerCalls {
-    parts: OnceLock<Parts>,
+    parts: OnceLock<PeerDependencies>,
     streams: OnceLock<IncomingStreams>,
 }
 
 impl PeerCalls {
     /// The parts run from now on.
-    pub(crate) fn set(&self, parts: Parts) {
-        let target = Arc::new(FromPeers::new(parts.broker.clone(), Arc::clone(&parts.routes)));
+    pub(crate) fn set(&self, parts: PeerDependencies) {
+        let target = Arc::new(StreamReceiver::new(parts.broker.clone(), Arc::clone(&parts.routes)));
         let _ = self.streams.set(IncomingStreams::new(target));
         let _ = self.parts.set(parts);
     }
@@ -41,7 +41,7 @@ impl PeerCalls {
         Ok(&self.parts()?.replication)
     }
 
-    fn parts(&self) -> Result<&Parts, String> {
+    fn parts(&self) -> Result<&PeerDependencies, String> {
         self.parts.get().ok_or_else(|| "this node is starting".to_owned())
     }
 }

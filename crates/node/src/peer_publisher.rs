@@ -5,14 +5,14 @@
 //! is `from_peers.rs`, what the items look like `parts.rs`.
 
 use crate::{
-    own_routes::Own,
+    own_routes::LocalRoutes,
     parts::{Items, failed_groups},
-    told_routes::{Standing, ToldRoutes},
+    told_routes::{RemoteRoutes, Standing},
 };
 use bytes::Bytes;
 use futures_util::future::{Either, join_all};
 use parking_lot::{Mutex, RwLock};
-use rollcall_contracts::{Announced, Charge, Part, PeerPublisher, Queueing, RouteBoard, Spread, Unserved};
+use rollcall_contracts::{Announced, FanOut, NodeDelivery, PeerPublisher, PendingAcks, Queueing, RouteBoard, Unserved};
 use rollcall_mesh::{Mesh, NotQueued, OutgoingStreams, Sent, StreamOpening, Taken};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
 use rollcall_routing::Strategy;
@@ -33,7 +33,7 @@ pub(crate) const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
 /// Hands publishes of this node's clients to the other nodes that want them, and tells those what is wanted here.
 #[derive(Default)]
-pub(crate) struct Publisher {
+pub(crate) struct Forwarder {
     streams: OnceLock<OutgoingStreams>,
     routes: Arc<Routes>,
     begun: watch::Sender<Incarnation>,
@@ -43,15 +43,15 @@ pub(crate) struct Publisher {
 /// What is told and what was told. Where both are locked, `own` comes first.
 #[derive(Default)]
 pub(crate) struct Routes {
-    own: Mutex<Own>,
-    told: RwLock<ToldRoutes>,
+    own: Mutex<LocalRoutes>,
+    told: RwLock<RemoteRoutes>,
     /// Grows whenever a peer has told something new.
     view: AtomicU64,
 }
 
 impl Routes {
     fn new(strategy: Strategy) -> Self {
-        Routes { told: RwLock::new(ToldRoutes::new(strategy)), ..Routes::default() }
+        Routes { told: RwLock::new(RemoteRoutes::new(strategy)), ..Routes::default() }
     }
 
     fn view(&self) -> u64 {
@@ -73,7 +73,7 @@ impl Routes {
         self.told.write().digest(from, digest)
     }
 
-    fn news(&self, tell: impl FnOnce(&mut ToldRoutes) -> Taken) -> Taken {
+    fn news(&self, tell: impl FnOnce(&mut RemoteRoutes) -> Taken) -> Taken {
         let mut told = self.told.write();
         let taken = tell(&mut told);
         self.view.fetch_add(1, Ordering::SeqCst);
@@ -87,10 +87,10 @@ impl StreamOpening for Routes {
     }
 }
 
-impl Publisher {
+impl Forwarder {
     /// Members of shared groups are chosen by this strategy.
     pub(crate) fn new(strategy: Strategy) -> Self {
-        Publisher { routes: Arc::new(Routes::new(strategy)), ..Publisher::default() }
+        Forwarder { routes: Arc::new(Routes::new(strategy)), ..Forwarder::default() }
     }
 
     /// For what peers tell.
@@ -196,13 +196,13 @@ impl Publisher {
         items: &Items,
         id: u64,
         view: Option<u64>,
-        (mut peers, mut sent): (Vec<(NodeId, Part)>, Vec<Option<Sent>>),
-    ) -> Charge {
+        (mut peers, mut sent): (Vec<(NodeId, NodeDelivery)>, Vec<Option<Sent>>),
+    ) -> PendingAcks {
         if self.has_news(view) {
             let wanting = self.routes.told.read().wanting(&message.topic);
             for node in wanting {
                 if !peers.iter().any(|(peer, part)| *peer == node && part.plain) {
-                    let part = Part { id, ..Part::plain() };
+                    let part = NodeDelivery { id, ..NodeDelivery::plain() };
                     sent.push(self.send(node, items.for_part(&part)).await);
                     peers.push((node, part));
                 }
@@ -216,7 +216,7 @@ impl Publisher {
         view.is_some_and(|view| view != self.routes.view())
     }
 
-    fn tell(&self, change: impl FnOnce(&mut Own) -> Option<Bytes>) {
+    fn tell(&self, change: impl FnOnce(&mut LocalRoutes) -> Option<Bytes>) {
         // Queued under the lock, so that changes leave in the order of their numbers.
         let mut own = self.routes.own.lock();
         if let Some(item) = change(&mut own)
@@ -229,7 +229,7 @@ impl Publisher {
     }
 }
 
-impl RouteBoard for Publisher {
+impl RouteBoard for Forwarder {
     fn route_added(&self, filter: &str) {
         self.tell(|own| own.add(filter));
     }
@@ -273,23 +273,23 @@ impl RouteBoard for Publisher {
     }
 }
 
-impl PeerPublisher for Publisher {
-    fn spread(&self, topic: &str, client_hash: u64) -> Spread {
+impl PeerPublisher for Forwarder {
+    fn spread(&self, topic: &str, client_hash: u64) -> FanOut {
         // Looked at first: what comes between is looked at again.
         let view = Some(self.routes.view());
-        Spread { view, ..self.routes.told.read().spread(topic, client_hash) }
+        FanOut { view, ..self.routes.told.read().spread(topic, client_hash) }
     }
 
-    fn spread_about(&self, topic: &str, about: &ClientId) -> Spread {
+    fn spread_about(&self, topic: &str, about: &ClientId) -> FanOut {
         let view = Some(self.routes.view());
-        Spread { view, ..self.routes.told.read().spread_about(topic, about, self.me()) }
+        FanOut { view, ..self.routes.told.read().spread_about(topic, about, self.me()) }
     }
 
     fn choose_again(&self, unserved: &Unserved) -> Option<Home> {
         self.routes.told.read().choose_again(unserved)
     }
 
-    fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, Part)>) {
+    fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>) {
         if peers.is_empty() {
             return;
         }
@@ -301,12 +301,12 @@ impl PeerPublisher for Publisher {
         }
     }
 
-    fn publish(self: Arc<Self>, message: Arc<Message>, spread: Spread) -> Queueing {
+    fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> Queueing {
         if self.concerns_nobody(&spread) {
-            return Charge::none().queued();
+            return PendingAcks::none().queued();
         }
-        let Spread { here, peers, view } = spread;
-        let Some(items) = Items::of(&message) else { return Charge::none().queued() };
+        let FanOut { here, peers, view } = spread;
+        let Some(items) = Items::of(&message) else { return PendingAcks::none().queued() };
         let mut sent = Vec::with_capacity(peers.len());
         let mut without_room = Vec::new();
         for (place, (peer, part)) in peers.iter().enumerate() {
@@ -332,18 +332,18 @@ impl PeerPublisher for Publisher {
         }))
     }
 
-    fn concerns_nobody(&self, spread: &Spread) -> bool {
+    fn concerns_nobody(&self, spread: &FanOut) -> bool {
         spread.peers.is_empty() && !self.has_news(spread.view)
     }
 }
 
 /// Queued for these peers, where they are live still.
-fn charge(peers: Vec<(NodeId, Part)>, sent: Vec<Option<Sent>>) -> Charge {
-    Charge { nodes: peers.len(), taken: Box::pin(unserved(peers, sent)) }
+fn charge(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Sent>>) -> PendingAcks {
+    PendingAcks { nodes: peers.len(), taken: Box::pin(unserved(peers, sent)) }
 }
 
 /// The groups that were not served, once every peer has answered or is live no more.
-async fn unserved(peers: Vec<(NodeId, Part)>, sent: Vec<Option<Sent>>) -> Vec<Unserved> {
+async fn unserved(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Sent>>) -> Vec<Unserved> {
     let mut unserved = Vec::new();
     for ((peer, part), sent) in peers.into_iter().zip(sent) {
         let answer = match sent {

@@ -2,13 +2,13 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::{formation::Greeting, from_peers::FromPeers, peer_publisher::Publisher, told_routes::Standing};
+use crate::{formation::Greeting, from_peers::StreamReceiver, peer_publisher::Forwarder, told_routes::Standing};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rollcall_contracts::{
-    Charge, DeliveryTarget, Part, PartTaken, PeerCall, PeerHandler, PeerPublisher as _, RouteBoard as _, Spread,
-    Unserved,
+    DeliveryTarget, FanOut, NodeDelivery, PartTaken, PeerCall, PeerHandler, PeerPublisher as _, PendingAcks,
+    RouteBoard as _, Unserved,
 };
 use rollcall_mesh::{IncomingStreams, Mesh, MeshConfig};
 use rollcall_types::{Home, Incarnation, Message, MessageProperties, NodeId, NodeName, QoS};
@@ -27,16 +27,16 @@ const GROUP: &str = "$share/g/s";
 /// Notes what comes; may be out of members.
 #[derive(Default)]
 struct Sessions {
-    came: Mutex<Vec<(String, Part)>>,
+    came: Mutex<Vec<(String, NodeDelivery)>>,
     has_no_members: Mutex<bool>,
 }
 
 impl DeliveryTarget for Sessions {
     fn deliver_local(&self, message: Arc<Message>) -> Option<Duration> {
-        self.deliver_part(message, &Part::whole()).wait
+        self.deliver_part(message, &NodeDelivery::whole()).wait
     }
 
-    fn deliver_part(&self, message: Arc<Message>, part: &Part) -> PartTaken {
+    fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> PartTaken {
         self.came.lock().push((message.topic.clone(), part.clone()));
         let unserved = if *self.has_no_members.lock() { part.groups.clone() } else { Vec::new() };
         PartTaken { unserved, wait: None }
@@ -58,7 +58,7 @@ struct Node {
     id: NodeId,
     mesh: Arc<Mesh>,
     answers: Arc<Answers>,
-    publisher: Arc<Publisher>,
+    forwarder: Arc<Forwarder>,
     sessions: Arc<Sessions>,
 }
 
@@ -70,14 +70,14 @@ impl Node {
         let answers = Arc::new(Answers::default());
         let mesh = Arc::new(Mesh::start(config, answers.clone(), Arc::new(Greeting::default())).unwrap());
         mesh.identify(NodeId(id), "c1".to_owned());
-        let publisher = Arc::new(Publisher::default());
-        publisher.set_mesh(mesh.clone());
-        Node { id: NodeId(id), mesh, answers, publisher, sessions: Arc::default() }
+        let forwarder = Arc::new(Forwarder::default());
+        forwarder.set_mesh(mesh.clone());
+        Node { id: NodeId(id), mesh, answers, forwarder, sessions: Arc::default() }
     }
 
     /// Takes what others send from now on.
     fn answer(&self) {
-        let target = FromPeers::new(self.sessions.clone(), self.publisher.routes());
+        let target = StreamReceiver::new(self.sessions.clone(), self.forwarder.routes());
         assert!(self.answers.0.set(IncomingStreams::new(Arc::new(target))).is_ok());
     }
 
@@ -93,31 +93,31 @@ impl Node {
             living.iter().map(standing(true)).chain(dead.iter().map(standing(false))).collect();
         let me = all[&self.id].last;
         let others = all.into_iter().filter(|(id, _)| *id != self.id).collect();
-        self.publisher.set_members(Some(me), &others);
+        self.forwarder.set_members(Some(me), &others);
     }
 
     fn receivers(&self, topic: &str) -> Vec<NodeId> {
-        self.publisher.spread(topic, 0).peers.into_iter().map(|(node, _)| node).collect()
+        self.forwarder.spread(topic, 0).peers.into_iter().map(|(node, _)| node).collect()
     }
 
     /// Subscribes, and waits until the others know.
     async fn announces(&self, filter: &str) {
         if filter == GROUP {
-            self.publisher.members(filter, 1, false);
+            self.forwarder.members(filter, 1, false);
         } else {
-            self.publisher.route_added(filter);
+            self.forwarder.route_added(filter);
         }
-        let known = self.publisher.announce().expect("there are others");
+        let known = self.forwarder.announce().expect("there are others");
         assert!(within(known).await);
     }
 
     async fn publishes(&self, topic: &str) -> Vec<Unserved> {
-        let Charge { taken, .. } =
-            self.publisher.clone().publish(message(topic), self.publisher.spread(topic, 0)).await;
+        let PendingAcks { taken, .. } =
+            self.forwarder.clone().publish(message(topic), self.forwarder.spread(topic, 0)).await;
         within(taken).await
     }
 
-    fn came(&self) -> Vec<(String, Part)> {
+    fn came(&self) -> Vec<(String, NodeDelivery)> {
         std::mem::take(&mut self.sessions.came.lock())
     }
 }
@@ -174,22 +174,22 @@ async fn what_is_announced_is_known_everywhere_and_nothing_else_crosses() {
         assert_eq!(other.publishes("a/b").await, []);
         assert_eq!(other.publishes("b").await, []);
     }
-    assert_eq!(nodes[0].came(), vec![("a/b".to_owned(), Part::plain()); 2]);
-    nodes[0].publisher.route_removed("a/+");
+    assert_eq!(nodes[0].came(), vec![("a/b".to_owned(), NodeDelivery::plain()); 2]);
+    nodes[0].forwarder.route_removed("a/+");
     until(|| nodes[1..].iter().all(|other| other.receivers("a/b").is_empty())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_that_comes_to_want_a_message_while_it_is_queued_gets_it() {
     let nodes = cluster(2).await;
-    let decided = nodes[0].publisher.spread("a", 0);
+    let decided = nodes[0].forwarder.spread("a", 0);
     assert_eq!(decided.peers, []);
     nodes[1].announces("a").await;
-    let charge = nodes[0].publisher.clone().publish(message("a"), decided.clone()).await;
+    let charge = nodes[0].forwarder.clone().publish(message("a"), decided.clone()).await;
     assert_eq!(within(charge.taken).await, []);
-    assert_eq!(nodes[1].came(), [("a".to_owned(), Part::plain())]);
-    let all = Spread { view: None, ..decided };
-    assert_eq!(nodes[0].publisher.clone().publish(message("a"), all).await.nodes, 0, "this is all");
+    assert_eq!(nodes[1].came(), [("a".to_owned(), NodeDelivery::plain())]);
+    let all = FanOut { view: None, ..decided };
+    assert_eq!(nodes[0].forwarder.clone().publish(message("a"), all).await.nodes, 0, "this is all");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -199,7 +199,7 @@ async fn who_has_not_told_its_routes_gets_everything() {
     nodes.iter().for_each(|node| node.knows(&members));
     nodes[1].answer();
     assert_eq!(nodes[0].publishes("x").await, []);
-    let whole = Part::whole();
+    let whole = NodeDelivery::whole();
     assert_eq!(nodes[1].came(), [("x".to_owned(), whole)], "every group that is not known elsewhere as well");
     nodes[0].answer();
     until(|| nodes[0].receivers("x").is_empty()).await;
@@ -233,7 +233,7 @@ async fn a_group_is_served_by_one_node_and_by_another_one_if_that_has_no_member_
     for _ in 0..9 {
         assert_eq!(nodes[0].publishes("s").await, []);
     }
-    let group = Part { groups: vec![GROUP.into()], ..Part::none() };
+    let group = NodeDelivery { groups: vec![GROUP.into()], ..NodeDelivery::none() };
     for other in &nodes[1..] {
         assert_eq!(other.came(), vec![("s".to_owned(), group.clone()); 3]);
         *other.sessions.has_no_members.lock() = true;
@@ -247,7 +247,7 @@ async fn a_group_is_served_by_one_node_and_by_another_one_if_that_has_no_member_
     }
     assert_eq!(tried, BTreeSet::from([Home::Peer(nodes[1].id), Home::Peer(nodes[2].id)]));
     let unserved = Unserved { group: GROUP.into(), tried, client_hash: 0 };
-    assert_eq!(nodes[0].publisher.choose_again(&unserved), Some(Home::Here));
+    assert_eq!(nodes[0].forwarder.choose_again(&unserved), Some(Home::Here));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -255,7 +255,7 @@ async fn what_a_node_was_chosen_for_comes_back_when_it_dies() {
     let nodes = cluster(2).await;
     nodes[1].announces(GROUP).await;
     nodes[1].mesh.shutdown().await;
-    let charge = nodes[0].publisher.clone().publish(message("s"), nodes[0].publisher.spread("s", 0)).await;
+    let charge = nodes[0].forwarder.clone().publish(message("s"), nodes[0].forwarder.spread("s", 0)).await;
     assert_eq!(charge.nodes, 1);
     let mut taken = charge.taken;
     assert!(futures_util::poll!(&mut taken).is_pending(), "it may still take it");
@@ -263,7 +263,7 @@ async fn what_a_node_was_chosen_for_comes_back_when_it_dies() {
     let tried = BTreeSet::from([Home::Peer(nodes[1].id)]);
     assert_eq!(within(taken).await, [Unserved { group: GROUP.into(), tried: tried.clone(), client_hash: 0 }]);
     let unserved = Unserved { group: GROUP.into(), tried: BTreeSet::new(), client_hash: 0 };
-    assert_eq!(nodes[0].publisher.choose_again(&unserved), None, "its members are gone");
+    assert_eq!(nodes[0].forwarder.choose_again(&unserved), None, "its members are gone");
 }
 
 /// The others do not know that they miss a change as long as no other follows it.
@@ -271,15 +271,15 @@ async fn what_a_node_was_chosen_for_comes_back_when_it_dies() {
 async fn a_route_that_was_lost_on_the_way_is_there_after_the_next_comparison() {
     let nodes = cluster(3).await;
     nodes[1].announces("a").await;
-    nodes[1].publisher.route_added_unheard("b");
+    nodes[1].forwarder.route_added_unheard("b");
     // Whatever would have been on its way has come.
-    nodes[1].publisher.flush(nodes[0].id).await;
+    nodes[1].forwarder.flush(nodes[0].id).await;
     assert_eq!((nodes[0].receivers("a"), nodes[0].receivers("b")), (vec![nodes[1].id], vec![]));
-    let (publisher, stop) = (nodes[1].publisher.clone(), CancellationToken::new());
+    let (forwarder, stop) = (nodes[1].forwarder.clone(), CancellationToken::new());
     let every = Duration::from_millis(20);
     let ended = stop.clone();
     let mut comparing = JoinSet::new();
-    comparing.spawn(async move { publisher.compare_now_and_then(every, ended).await });
+    comparing.spawn(async move { forwarder.compare_now_and_then(every, ended).await });
     until(|| [0, 2].iter().all(|other: &usize| nodes[*other].receivers("b") == [nodes[1].id])).await;
     assert_eq!(nodes[0].receivers("x"), [], "all is known again, and no more");
     stop.cancel();

@@ -3,12 +3,12 @@
 //!
 //! What does not belong here: who gets how much (`quota`), heartbeats (`controller`), the limiter (`admission`).
 
-use crate::level_seat::NodeLevels;
+use crate::level_seat::CapacityShare;
 use parking_lot::Mutex;
 use rollcall_admission::{Admission, Share};
 use rollcall_contracts::{
-    InstanceLevel, InstanceRate, LevelUse, LimitView, OfLevels, OfRates, QuotaBoard, QuotaGranted, QuotaPart,
-    QuotaSeat, QuotaUse, QuotaView,
+    CapacityLimit, InstanceRate, LevelUse, LimitView, OfCapacities, OfRates, QuotaBoard, QuotaGranted, QuotaPart,
+    QuotaShare, QuotaUse, QuotaView,
 };
 use std::{
     num::NonZeroU32,
@@ -30,7 +30,7 @@ pub(crate) struct NodeQuota {
     limits: OfRates<u32>,
     burst_percent: u32,
     state: Mutex<State>,
-    levels: NodeLevels,
+    levels: CapacityShare,
 }
 
 struct State {
@@ -38,7 +38,7 @@ struct State {
     /// What every node has of each rate.
     parts: OfRates<Vec<QuotaPart>>,
     /// The same of each level.
-    level_parts: OfLevels<Vec<QuotaPart>>,
+    level_parts: OfCapacities<Vec<QuotaPart>>,
     since: Instant,
 }
 
@@ -62,7 +62,7 @@ impl NodeQuota {
         burst_percent: u32,
         even: OfRates<Share>,
         admission: Arc<Admission>,
-        levels: NodeLevels,
+        levels: CapacityShare,
     ) -> Self {
         use metrics::{Unit, describe_gauge};
         let what = "units a second that this node may admit of each of the instance's rates; 0 without a limit";
@@ -84,13 +84,13 @@ impl NodeQuota {
         for (rate, part) in InstanceRate::ALL.into_iter().zip(&rates) {
             put_in_force(&admission, rate, part.in_force);
         }
-        let (parts, level_parts) = (OfRates::default(), OfLevels::default());
+        let (parts, level_parts) = (OfRates::default(), OfCapacities::default());
         let state = State { rates, parts, level_parts, since: Instant::now() };
         NodeQuota { admission, limits, burst_percent, state: Mutex::new(state), levels }
     }
 
     /// The even parts are others from now on.
-    pub(crate) fn set_even(&self, even: OfRates<Share>, of_levels: OfLevels<u32>) {
+    pub(crate) fn set_even(&self, even: OfRates<Share>, of_levels: OfCapacities<u32>) {
         self.levels.set_even(of_levels);
         let mut state = self.state.lock();
         for ((rate, part), even) in InstanceRate::ALL.into_iter().zip(&mut state.rates).zip(even) {
@@ -133,8 +133,8 @@ fn put_in_force(admission: &Admission, rate: InstanceRate, share: Share) {
     metrics::gauge!(GRANT, "rate" => rate.name()).set(f64::from(rate_of(share)));
 }
 
-impl QuotaSeat for NodeQuota {
-    fn said(&self) -> OfRates<Option<QuotaUse>> {
+impl QuotaShare for NodeQuota {
+    fn report(&self) -> OfRates<Option<QuotaUse>> {
         let mut state = self.state.lock();
         let counted_for = state.since.elapsed();
         if counted_for >= COUNTED_FOR {
@@ -155,14 +155,14 @@ impl QuotaSeat for NodeQuota {
         said
     }
 
-    fn levels_said(&self) -> OfLevels<LevelUse> {
-        self.levels.said()
+    fn report_capacities(&self) -> OfCapacities<LevelUse> {
+        self.levels.report()
     }
 
-    fn granted(&self, grant: QuotaGranted) -> bool {
+    fn apply_grant(&self, grant: QuotaGranted) -> bool {
         let mut granted = grant.rates.into_iter();
         let mut state = self.state.lock();
-        let mut soon = self.levels.granted(grant.at_a_time);
+        let mut soon = self.levels.apply_grant(grant.at_a_time);
         for ((rate, part), limit) in InstanceRate::ALL.into_iter().zip(&mut state.rates).zip(self.limits) {
             let granted = granted.next().flatten();
             if limit == 0 {
@@ -181,12 +181,12 @@ impl QuotaSeat for NodeQuota {
         soon
     }
 
-    fn waits(&self) -> bool {
-        self.levels.waits() || self.limited(&mut self.state.lock()).any(|(_, part)| rate_of(part.in_force) == 0)
+    fn is_starved(&self) -> bool {
+        self.levels.is_starved() || self.limited(&mut self.state.lock()).any(|(_, part)| rate_of(part.in_force) == 0)
     }
 
-    fn over(&self) {
-        self.levels.over();
+    fn revoke(&self) {
+        self.levels.revoke();
         for (rate, part) in self.limited(&mut self.state.lock()) {
             part.is_even = false;
             self.put(rate, part, Share::NoGrant);
@@ -199,7 +199,7 @@ impl QuotaBoard for NodeQuota {
         let state = self.state.lock();
         let rates = InstanceRate::ALL.into_iter().zip(self.limits).zip(&state.parts);
         let rates = rates.map(|((rate, limit), parts)| LimitView { name: rate.limit(), limit, parts: parts.clone() });
-        let levels = InstanceLevel::ALL.into_iter().zip(self.levels.limits()).zip(&state.level_parts);
+        let levels = CapacityLimit::ALL.into_iter().zip(self.levels.limits()).zip(&state.level_parts);
         let levels =
             levels.map(|((level, limit), parts)| LimitView { name: level.name(), limit, parts: parts.clone() });
         QuotaView { burst_percent: self.burst_percent, limits: rates.chain(levels).collect() }

@@ -2,8 +2,8 @@
 
 use crate::{members::Rest, quota_seat::NodeQuota};
 use parking_lot::Mutex;
-use rollcall_contracts::{LeaseGate as _, LogLevel, QuotaSeat as _, Readiness, ReadinessReport};
-use rollcall_controller::{LeaderDuties, NodeLeaseGate};
+use rollcall_contracts::{LeaseGate as _, LogLevel, QuotaShare as _, Readiness, ReadinessReport};
+use rollcall_controller::{LeaseManager, NodeLeaseGate};
 use rollcall_raft::Replication;
 use rollcall_storage::Store;
 use std::sync::{
@@ -17,7 +17,7 @@ const LAG_MAX: u64 = 1000;
 /// The parts that are looked at, once they run.
 pub(crate) struct Looked {
     pub(crate) replication: Arc<Replication>,
-    pub(crate) duties: Arc<LeaderDuties>,
+    pub(crate) duties: Arc<LeaseManager>,
     pub(crate) store: Arc<Store>,
     pub(crate) gate: Arc<NodeLeaseGate>,
     pub(crate) quota: Arc<NodeQuota>,
@@ -110,7 +110,7 @@ impl Readiness for NodeReadiness {
             not_ready.push("no valid lease".to_owned());
         } else if !self.serving.load(Ordering::SeqCst) {
             not_ready.push("the mqtt listeners are closed".to_owned());
-        } else if looked.quota.waits() {
+        } else if looked.quota.is_starved() {
             not_ready.push("no part of the instance's quota yet".to_owned());
         }
         ReadinessReport { not_ready }

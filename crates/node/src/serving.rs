@@ -8,7 +8,7 @@ use crate::{
     event_feeds::EventFeeds,
     introduction::Introducing,
     members::{self, Rest},
-    peer_publisher::Publisher,
+    peer_publisher::Forwarder,
     quota_seat::NodeQuota,
     readiness::NodeReadiness,
     reconcile,
@@ -18,8 +18,8 @@ use rollcall_cluster::{
     ClusterChange, ClusterOutcome, ClusterRefusal, DirectoryId, LeaseTerms, LivenessChange, NodeAddresses, Objection,
     Registration,
 };
-use rollcall_contracts::QuotaSeat as _;
-use rollcall_controller::{Keeper, LeaderDuties, LeaseEnd, NodeLeaseGate, keep_lease};
+use rollcall_contracts::QuotaShare as _;
+use rollcall_controller::{LeaseEnd, LeaseManager, LeaseRenewal, NodeLeaseGate, renew_lease};
 use rollcall_mqtt_listener::{ListenerConfig, MqttListeners, StartError as ListenError};
 use rollcall_raft::Replication;
 use rollcall_session::Order;
@@ -47,11 +47,11 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 /// What a term needs.
 pub(crate) struct Serving {
     pub(crate) replication: Arc<Replication>,
-    pub(crate) duties: Arc<LeaderDuties>,
+    pub(crate) duties: Arc<LeaseManager>,
     pub(crate) gate: Arc<NodeLeaseGate>,
     pub(crate) quota: Arc<NodeQuota>,
     pub(crate) broker: Arc<Broker>,
-    pub(crate) publisher: Arc<Publisher>,
+    pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) readiness: Arc<NodeReadiness>,
     pub(crate) listeners: ListenerConfig,
     pub(crate) directory: DirectoryId,
@@ -117,7 +117,7 @@ impl Serving {
                 tracing::info!(%incarnation, "a serving term begins");
                 self.broker.end_earlier_sessions(incarnation).await;
                 let end = self.term(owner, &mut listeners, &quit).await;
-                self.quota.over();
+                self.quota.revoke();
                 self.readiness.serving(false);
                 if let (None, Some(why)) = (&listeners, self.readiness.why_not_listening()) {
                     unopened += 1;
@@ -245,7 +245,7 @@ impl Serving {
         self.replication.retained().begin(owner);
         let (held, mut first) = watch::channel(false);
         let end_lease = CancellationToken::new();
-        let keeper = Keeper {
+        let keeper = LeaseRenewal {
             groups: self.replication.groups(),
             duties: &self.duties,
             gate: &self.gate,
@@ -254,11 +254,11 @@ impl Serving {
             configured: self.configured_lease,
             process: self.introducing.introduction.process,
         };
-        let lease = keep_lease(&keeper, &held, &end_lease);
+        let lease = renew_lease(&keeper, &held, &end_lease);
         tokio::pin!(lease);
         let ready = async {
             let _ = first.wait_for(|held| *held).await;
-            self.publisher.begun(owner.incarnation).await;
+            self.forwarder.begun(owner.incarnation).await;
             self.events.began().await;
         };
         let end = tokio::select! {
@@ -358,7 +358,7 @@ impl Serving {
             tracing::warn!(?report, "not every client left in time; the retirement ends their claims");
         }
         self.gate.end(owner.incarnation);
-        self.quota.over();
+        self.quota.revoke();
         let change = ClusterChange::Retire { node: owner.node, up_to: owner.incarnation };
         if let Err(error) = self.replication.cluster().change(&change, REGISTER_WITHIN).await {
             tracing::warn!(%error, "the incarnation was not retired; its lease ends it");

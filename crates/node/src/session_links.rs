@@ -1,6 +1,6 @@
 //! What brokers say about sessions that move, over the mesh.
 
-use crate::peer_publisher::Publisher;
+use crate::peer_publisher::Forwarder;
 use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_contracts::{CallError, SessionLinks};
@@ -12,13 +12,13 @@ use std::{sync::Arc, time::Duration};
 /// The way to the sessions of other nodes, over the mesh.
 pub(crate) struct MeshSessionLinks {
     pub(crate) groups: Arc<Groups>,
-    pub(crate) publisher: Arc<Publisher>,
+    pub(crate) forwarder: Arc<Forwarder>,
 }
 
 #[async_trait]
 impl SessionLinks for MeshSessionLinks {
     fn others(&self) -> Vec<NodeId> {
-        self.publisher.live()
+        self.forwarder.live()
     }
 
     fn is_reached(&self, node: NodeId) -> bool {
@@ -30,6 +30,6 @@ impl SessionLinks for MeshSessionLinks {
     }
 
     async fn flush(&self, node: NodeId) {
-        self.publisher.flush(node).await;
+        self.forwarder.flush(node).await;
     }
 }

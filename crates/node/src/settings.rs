@@ -8,7 +8,7 @@ use crate::{
 use rollcall_admission::{AdmissionConfig, ClientIdBinding, Share};
 use rollcall_broker::BrokerConfig;
 use rollcall_cluster::{DirectoryId, Hello, LeaseTerms, Network, NodeAddresses};
-use rollcall_contracts::{InstanceLevel, InstanceRate, OfLevels, OfRates, Rated};
+use rollcall_contracts::{CapacityLimit, InstanceRate, OfCapacities, OfRates, Rated};
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
 use rollcall_mesh::{MeshConfig, MeshError, MeshTls};
 use rollcall_mqtt_listener::ListenerConfig;
@@ -98,16 +98,16 @@ pub(crate) fn even_rates(config: &Config, members: u32) -> OfRates<Share> {
 }
 
 /// What the instance may have at a time; 0: no limit.
-pub(crate) fn level_limits(config: &Config) -> OfLevels<u32> {
+pub(crate) fn level_limits(config: &Config) -> OfCapacities<u32> {
     let limits = config.limits.effective();
-    InstanceLevel::ALL.map(|level| match level {
-        InstanceLevel::Connections => limits.connections,
-        InstanceLevel::Subscriptions => limits.subscriptions,
+    CapacityLimit::ALL.map(|level| match level {
+        CapacityLimit::Connections => limits.connections,
+        CapacityLimit::Subscriptions => limits.subscriptions,
     })
 }
 
 /// An even part of each among so many members, or among the nodes expected where those are more.
-pub(crate) fn even_levels(config: &Config, members: u32) -> OfLevels<u32> {
+pub(crate) fn even_levels(config: &Config, members: u32) -> OfCapacities<u32> {
     level_limits(config).map(|limit| rollcall_quota::node_share(limit, config.cluster.expect_nodes.max(members)))
 }
 

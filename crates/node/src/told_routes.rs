@@ -4,7 +4,7 @@
 //! node that begins a new incarnation forgets what it was told as the earlier one: while it was counted out, nobody
 //! waited for it.
 
-use rollcall_contracts::{Part, Spread, Unserved};
+use rollcall_contracts::{FanOut, NodeDelivery, Unserved};
 use rollcall_mesh::Taken;
 use rollcall_proto::{Route, RouteChange, RoutesDigest, RoutesPart};
 use rollcall_routing::{Affinity, Draw, PeerRoutes, RouteDigest, RouteSnapshot, Strategy, Told};
@@ -25,7 +25,7 @@ pub(crate) struct Standing {
 
 /// What the others told.
 #[derive(Default)]
-pub(crate) struct ToldRoutes {
+pub(crate) struct RemoteRoutes {
     routes: PeerRoutes,
     /// How a node is chosen among those with members of a shared group, each as often as it has members.
     strategy: Strategy,
@@ -51,10 +51,10 @@ enum Counts {
     Over,
 }
 
-impl ToldRoutes {
+impl RemoteRoutes {
     /// Nothing was told yet.
     pub(crate) fn new(strategy: Strategy) -> Self {
-        ToldRoutes { strategy, ..ToldRoutes::default() }
+        RemoteRoutes { strategy, ..RemoteRoutes::default() }
     }
 
     /// Which node this is.
@@ -89,29 +89,30 @@ impl ToldRoutes {
 
     /// Who gets a message: nodes with plain subscribers, and one node of each shared group that has members elsewhere. Who
     /// has not told its routes gets everything, but for the groups that others were chosen for.
-    pub(crate) fn spread(&self, topic: &str, client_hash: u64) -> Spread {
+    pub(crate) fn spread(&self, topic: &str, client_hash: u64) -> FanOut {
         self.spread_by(topic, client_hash, |group| self.choose(group, client_hash, &BTreeSet::new()))
     }
 
     /// The same for what is about one client: each group's node is that client's, for all that know of the same members.
-    pub(crate) fn spread_about(&self, topic: &str, about: &ClientId, me: NodeId) -> Spread {
+    pub(crate) fn spread_about(&self, topic: &str, about: &ClientId, me: NodeId) -> FanOut {
         let of = Affinity::of(about.as_str());
         self.spread_by(topic, 0, |group| self.routes.keeper(group, of, me))
     }
 
-    fn spread_by(&self, topic: &str, client_hash: u64, choose: impl Fn(&str) -> Option<Home>) -> Spread {
+    fn spread_by(&self, topic: &str, client_hash: u64, choose: impl Fn(&str) -> Option<Home>) -> FanOut {
         let interested = self.routes.interested(topic);
         if interested.nodes.is_empty() && interested.groups.is_empty() {
-            return Spread::here();
+            return FanOut::here();
         }
-        let mut here = Part { client_hash, ..Part::whole() };
-        let mut peers: BTreeMap<NodeId, Part> = interested.nodes.iter().map(|node| (*node, Part::plain())).collect();
+        let mut here = NodeDelivery { client_hash, ..NodeDelivery::whole() };
+        let mut peers: BTreeMap<NodeId, NodeDelivery> =
+            interested.nodes.iter().map(|node| (*node, NodeDelivery::plain())).collect();
         for group in &interested.groups {
             match choose(group) {
                 Some(Home::Here) => here.groups.push(group.clone()),
                 Some(Home::Peer(node)) => {
                     here.except.get_or_insert_default().push(group.clone());
-                    let part = peers.entry(node).or_insert_with(Part::none);
+                    let part = peers.entry(node).or_insert_with(NodeDelivery::none);
                     part.groups.push(group.clone());
                     part.client_hash = client_hash;
                 }
@@ -121,10 +122,10 @@ impl ToldRoutes {
         for node in interested.untold {
             let own = self.routes.own_groups(topic).filter(|own| !interested.groups.contains(*own));
             let except = own.chain(&interested.groups).cloned().collect();
-            let part = peers.entry(node).or_insert_with(Part::plain);
+            let part = peers.entry(node).or_insert_with(NodeDelivery::plain);
             (part.except, part.client_hash) = (Some(except), client_hash);
         }
-        Spread { here, peers: peers.into_iter().collect(), view: None }
+        FanOut { here, peers: peers.into_iter().collect(), view: None }
     }
 
     /// The nodes whose plain subscribers want a message.
@@ -237,13 +238,13 @@ mod tests {
     const OTHER: NodeId = NodeId(3);
     const THIRD: NodeId = NodeId(4);
 
-    fn with(me: u64, last: u64) -> ToldRoutes {
-        let mut told = ToldRoutes::default();
+    fn with(me: u64, last: u64) -> RemoteRoutes {
+        let mut told = RemoteRoutes::default();
         set(&mut told, me, last, true);
         told
     }
 
-    fn set(told: &mut ToldRoutes, me: u64, last: u64, alive: bool) {
+    fn set(told: &mut RemoteRoutes, me: u64, last: u64, alive: bool) {
         told.set_members(Incarnation(me), &BTreeMap::from([(PEER, Standing { last: Incarnation(last), alive })]));
     }
 
@@ -257,7 +258,7 @@ mod tests {
         RouteChange { incarnation, sequence, route: Some(Route { filter: filter.to_owned(), count, away: false }) }
     }
 
-    fn wants(told: &ToldRoutes, topic: &str) -> bool {
+    fn wants(told: &RemoteRoutes, topic: &str) -> bool {
         told.spread(topic, 0).peers.iter().any(|(node, _)| *node == PEER)
     }
 
@@ -322,8 +323,8 @@ mod tests {
         assert!(wants(&told, "a") && wants(&told, "b") && !wants(&told, "x"));
     }
 
-    fn with_groups(filters: &[(NodeId, &str, u32)]) -> ToldRoutes {
-        let mut told = ToldRoutes::default();
+    fn with_groups(filters: &[(NodeId, &str, u32)]) -> RemoteRoutes {
+        let mut told = RemoteRoutes::default();
         let standing = Standing { last: Incarnation(1), alive: true };
         told.set_members(Incarnation(1), &[PEER, OTHER].map(|node| (node, standing)).into());
         for node in [PEER, OTHER] {
@@ -340,10 +341,10 @@ mod tests {
     }
 
     /// How often each node serves the group in so many messages, this one included.
-    fn served(told: &ToldRoutes, group: &str, topic: &str, messages: usize) -> BTreeMap<NodeId, usize> {
+    fn served(told: &RemoteRoutes, group: &str, topic: &str, messages: usize) -> BTreeMap<NodeId, usize> {
         let mut served = BTreeMap::new();
         for _ in 0..messages {
-            let Spread { here, peers, .. } = told.spread(topic, 0);
+            let FanOut { here, peers, .. } = told.spread(topic, 0);
             let parts = peers.iter().map(|(node, part)| (*node, part)).chain([(ME, &here)]);
             let by: Vec<NodeId> = parts.filter(|(_, part)| part.serves(group)).map(|(node, _)| node).collect();
             assert_eq!(by.len(), 1, "{group} is served by {by:?}");
@@ -362,7 +363,7 @@ mod tests {
         assert_eq!(served(&told, "$share/h/s", "s", 4), BTreeMap::from([(OTHER, 4)]));
         let plain: Vec<_> = told.spread("s", 0).peers.into_iter().map(|(node, part)| (node, part.plain)).collect();
         assert_eq!(plain, [(PEER, false), (OTHER, true)]);
-        assert_eq!(told.spread("$share", 0), Spread::here());
+        assert_eq!(told.spread("$share", 0), FanOut::here());
     }
 
     #[test]
@@ -399,7 +400,7 @@ mod tests {
         let nodes = [ME, PEER, OTHER];
         // The same three members, as each of the three nodes sees them.
         let views = nodes.map(|me| {
-            let mut told = ToldRoutes::new(Strategy::HashOfClient);
+            let mut told = RemoteRoutes::new(Strategy::HashOfClient);
             told.identify(me);
             let standing = Standing { last: Incarnation(1), alive: true };
             let others: Vec<NodeId> = nodes.into_iter().filter(|node| *node != me).collect();
@@ -413,10 +414,11 @@ mod tests {
         let mut reached = BTreeSet::new();
         for client_hash in 0..30 {
             let chosen = views.each_ref().map(|(me, told)| {
-                let Spread { here, peers, .. } = told.spread("s", client_hash);
+                let FanOut { here, peers, .. } = told.spread("s", client_hash);
                 let all = peers.into_iter().chain([(*me, here)]);
-                let serving =
-                    |(node, part): (NodeId, Part)| part.serves("$share/g/s").then_some((node, part.client_hash));
+                let serving = |(node, part): (NodeId, NodeDelivery)| {
+                    part.serves("$share/g/s").then_some((node, part.client_hash))
+                };
                 all.filter_map(serving).collect::<Vec<_>>()
             });
             assert_eq!(chosen[0].len(), 1);
@@ -441,10 +443,10 @@ mod tests {
         let group = "$share/g/$events/#";
         let topic = "$events/client_connected";
         let counts = [(ME, 1), (PEER, 2), (OTHER, 1)];
-        let views: Vec<(NodeId, ToldRoutes)> = counts
+        let views: Vec<(NodeId, RemoteRoutes)> = counts
             .iter()
             .map(|(me, own)| {
-                let mut told = ToldRoutes::default();
+                let mut told = RemoteRoutes::default();
                 let standing = Standing { last: Incarnation(1), alive: true };
                 let others: Vec<_> = counts.iter().filter(|(node, _)| node != me).collect();
                 told.set_members(Incarnation(1), &others.iter().map(|(node, _)| (*node, standing)).collect());

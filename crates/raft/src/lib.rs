@@ -75,7 +75,7 @@ pub use living::Living;
 pub use machine::Snapshots;
 pub use partition::{Partition, PartitionEntry, PartitionOutcome};
 pub use presence_client::PresenceClient;
-pub use questions::Questions;
+pub use questions::Queries;
 pub use read_point::{Ask, PointAnswer, ReadPoints};
 pub use reading::Reading;
 pub use recall::recall;

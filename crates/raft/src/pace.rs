@@ -14,7 +14,7 @@ const TOGETHER: Duration = Duration::from_micros(200);
 
 /// Shared by all lanes of one reader.
 #[derive(Default)]
-pub(crate) struct Pace {
+pub(crate) struct BatchPacing {
     under_way: Mutex<UnderWay>,
     none: Notify,
 }
@@ -26,7 +26,7 @@ struct UnderWay {
     since: Option<Instant>,
 }
 
-impl Pace {
+impl BatchPacing {
     /// Waits for a lane's turn and takes it; [`Self::ended`] must follow.
     pub(crate) async fn turn(&self) {
         let none = self.none.notified();
@@ -60,7 +60,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lane_waits_for_the_others_but_not_for_ever() {
-        let pace = Pace::default();
+        let pace = BatchPacing::default();
         assert!(pace.turn().now_or_never().is_some(), "nobody is under way");
         assert!(pace.turn().now_or_never().is_some(), "they came at once");
         pace.ended();

@@ -12,8 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use rollcall_contracts::{
-    ClientsPage, ClientsQuestion, KnownClient, ListedClient, PresenceAnswer, PresenceQuestions, StatusAnswer,
-    StatusError,
+    ClientsPage, ClientsQuestion, KnownClient, ListedClient, PresenceAnswer, PresenceQueries, StatusAnswer, StatusError,
 };
 use rollcall_presence::{ClientFacts, ClientFilter, ClientPage, Offline, OwedWill};
 use rollcall_types::{ClientId, NodeId, NodeName, PartitionId, partition_of};
@@ -27,8 +26,8 @@ const SHARE_MIN: usize = 64;
 /// What each partition is asked.
 type Looks = BTreeMap<PartitionId, Look>;
 
-/// Implements [`PresenceQuestions`] over the groups.
-pub struct Questions {
+/// Implements [`PresenceQueries`] over the groups.
+pub struct Queries {
     groups: Arc<Groups>,
     reader: Arc<Reader>,
     reads: PresenceReads,
@@ -36,11 +35,11 @@ pub struct Questions {
     stop: CancellationToken,
 }
 
-impl Questions {
+impl Queries {
     pub(crate) fn new(groups: Arc<Groups>, reader: Arc<Reader>, stop: CancellationToken) -> Self {
         let reads = PresenceReads { groups: Arc::clone(&groups), reader: Arc::clone(&reader) };
         let waiters = Arc::new(Waiters::new(Arc::clone(&groups)));
-        Questions { groups, reader, reads, waiters, stop }
+        Queries { groups, reader, reads, waiters, stop }
     }
 
     /// Whom the feeds wake.
@@ -131,7 +130,7 @@ fn in_order(
 }
 
 #[async_trait]
-impl PresenceQuestions for Questions {
+impl PresenceQueries for Queries {
     async fn statuses(&self, client_ids: Vec<ClientId>) -> Result<Vec<StatusAnswer>, StatusError> {
         if client_ids.len() > BATCH_IDS_MAX {
             return Err(StatusError::Busy);

@@ -8,7 +8,7 @@ use crate::{
     groups::Groups,
     hosting::Hosted,
     metrics::Metrics,
-    pace::Pace,
+    pace::BatchPacing,
     read_point::{Ask, PointAnswer, ReadPoints},
     reply::{Outbox, Reply},
     wire,
@@ -40,7 +40,7 @@ struct Inner {
     tasks: TaskTracker,
     stop: CancellationToken,
     metrics: Metrics,
-    pace: Pace,
+    pace: BatchPacing,
     #[cfg(feature = "mutants")]
     earlier_points: parking_lot::Mutex<BTreeMap<PartitionId, PointAnswer>>,
 }
@@ -70,7 +70,7 @@ impl Reader {
                 tasks,
                 stop,
                 metrics,
-                pace: Pace::default(),
+                pace: BatchPacing::default(),
                 #[cfg(feature = "mutants")]
                 earlier_points: parking_lot::Mutex::default(),
             }),

@@ -17,7 +17,7 @@ use crate::{
     payload::{self, COMMAND_FORMAT_VERSION},
     presence_client::PresenceClient,
     presence_reads::PresenceReads,
-    questions::Questions,
+    questions::Queries,
     read_point::ReadPoints,
     reader::Reader,
     restore_client::RestoreClient,
@@ -51,7 +51,7 @@ pub struct Replication {
     reader: Arc<Reader>,
     presence: Arc<PresenceClient>,
     retained: Arc<RetainedClient>,
-    questions: Arc<Questions>,
+    questions: Arc<Queries>,
     feeds: Arc<Feeds>,
     cluster: Arc<ClusterClient>,
     states: StateReads,
@@ -100,7 +100,7 @@ impl Replication {
             let cluster = Arc::new(ClusterClient::new(Arc::clone(&groups)));
             let states = StateReads::new(Arc::clone(&groups), Arc::clone(&points), Arc::clone(&reader));
             let restore = RestoreClient::new(Arc::clone(&groups));
-            let questions = Arc::new(Questions::new(Arc::clone(&groups), Arc::clone(&reader), stop.clone()));
+            let questions = Arc::new(Queries::new(Arc::clone(&groups), Arc::clone(&reader), stop.clone()));
             let reads = PresenceReads { groups: Arc::clone(&groups), reader: Arc::clone(&reader) };
             let (feeds, confirming) = Feeds::new(Arc::clone(&groups), reads, stop.clone());
             tasks.spawn(until(stop.clone(), confirming));
@@ -143,7 +143,7 @@ impl Replication {
 
     /// Larger questions about clients, from this node.
     #[must_use]
-    pub fn questions(&self) -> &Arc<Questions> {
+    pub fn questions(&self) -> &Arc<Queries> {
         &self.questions
     }
 

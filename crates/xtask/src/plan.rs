@@ -302,7 +302,7 @@ fn console_drill() -> Step {
     }
 }
 
-/// The suites of others, in these two folders, against nodes of the program that is built here.
+/// The third-party suites, in these two folders, against nodes of the program that is built here.
 pub(crate) fn suites(paho: &str, mosquitto: &str) -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| step.name == "build");

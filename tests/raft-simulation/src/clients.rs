@@ -5,7 +5,7 @@ use crate::{
     history::{History, Known, Outcome},
 };
 use rollcall_contracts::{
-    ClaimError, ClaimGranted, PresenceQuestions as _, PresenceStore as _, StatusAnswer, StatusError,
+    ClaimError, ClaimGranted, PresenceQueries as _, PresenceStore as _, StatusAnswer, StatusError,
 };
 use rollcall_presence::ClaimDetails;
 use rollcall_raft::Replication;

@@ -8,7 +8,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use rollcall_broker::{HeldClaim, ToConnection};
-use rollcall_contracts::{DeliveryTarget, EventProgress, Part};
+use rollcall_contracts::{DeliveryTarget, EventProgress, NodeDelivery};
 use rollcall_presence::Displaced;
 use rollcall_session::{
     ConnectRefusal, ConnectRequest, Effect, Event, Order, Packet, Publish, PublishVerdict, ReasonCode, Receipt,
@@ -249,7 +249,7 @@ async fn an_equal_message_that_is_another_one_is_delivered_too() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::ExactlyOnce);
     held.release(DisconnectReason::ConnectionLost);
-    let part = |id| Part { id, ..Part::plain() };
+    let part = |id| NodeDelivery { id, ..NodeDelivery::plain() };
     let arrive = |world: &World, id| {
         world.broker.deliver_part(message_at("a", QoS::ExactlyOnce), &part(id));
     };

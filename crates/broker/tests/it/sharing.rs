@@ -2,7 +2,7 @@
 
 use crate::world::{World, message, message_at, poll, publishes, topics};
 use rollcall_broker::{BrokerConfig, HeldClaim, Published};
-use rollcall_contracts::{DeliveryTarget, Part, Spread};
+use rollcall_contracts::{DeliveryTarget, FanOut, NodeDelivery};
 use rollcall_routing::Strategy;
 use rollcall_session::PublishVerdict;
 use rollcall_types::{ClientId, DisconnectReason, Home, NodeId, QoS};
@@ -51,9 +51,9 @@ async fn a_group_that_another_node_was_chosen_for_is_not_served_here() {
     world.subscribe(&member, GROUP);
     world.subscribe(&member, "$share/h/s");
     world.subscribe(&plain, "s");
-    let here = Part { except: Some(named(&[GROUP])), ..Part::whole() };
-    let there = Part { groups: named(&[GROUP]), ..Part::none() };
-    let spread = Spread { here, peers: vec![(NodeId(2), there)], view: None };
+    let here = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::whole() };
+    let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::none() };
+    let spread = FanOut { here, peers: vec![(NodeId(2), there)], view: None };
     *world.peers.spread.lock().unwrap() = Some(spread);
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
     let published = world.broker.publish(plain.connection(), &message_at("s", QoS::AtLeastOnce));
@@ -69,14 +69,14 @@ async fn a_peer_that_chose_this_node_hears_what_cannot_be_served() {
     let (member, plain) = (world.connect("member").await, world.connect("plain").await);
     world.subscribe(&member, GROUP);
     world.subscribe(&plain, "s");
-    let both = Part { groups: named(&[GROUP, "$share/gone/s"]), ..Part::none() };
+    let both = NodeDelivery { groups: named(&[GROUP, "$share/gone/s"]), ..NodeDelivery::none() };
     let unserved = world.broker.deliver_part(message_at("s", QoS::AtLeastOnce), &both).unserved;
     assert_eq!(unserved, named(&["$share/gone/s"]));
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (1, 0));
     assert_eq!(world.broker.deliver_part(message("s"), &both).unserved, named(&[]), "nobody asks again at QoS 0");
-    assert_eq!(world.broker.deliver_part(message("s"), &Part::plain()).unserved, named(&[]));
+    assert_eq!(world.broker.deliver_part(message("s"), &NodeDelivery::plain()).unserved, named(&[]));
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (1, 1));
-    let but = Part { except: Some(named(&[GROUP])), ..Part::plain() };
+    let but = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::plain() };
     assert_eq!(world.broker.deliver_part(message("s"), &but).unserved, named(&[]));
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
 }
@@ -107,9 +107,9 @@ async fn a_message_that_its_node_did_not_serve_comes_back_here() {
     let world = World::default();
     let (from, member) = (world.connect("publisher").await, world.connect("member").await);
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
-    let there = Part { groups: named(&[GROUP]), ..Part::none() };
-    let here = Part { except: Some(named(&[GROUP])), ..Part::whole() };
-    *world.peers.spread.lock().unwrap() = Some(Spread { here, peers: vec![(NodeId(2), there)], view: None });
+    let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::none() };
+    let here = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::whole() };
+    *world.peers.spread.lock().unwrap() = Some(FanOut { here, peers: vec![(NodeId(2), there)], view: None });
     *world.peers.homes.lock().unwrap() = vec![(peer(2), false), (Home::Here, true)];
     assert_eq!(publish(&world, &from, "s").await, ACCEPTED);
     let got = publishes(member.connection());
@@ -171,9 +171,9 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
     world.broker.will_due(&ClientId::new("w").unwrap(), &message("s"), true);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (1, 1));
-    let here = Part { except: Some(named(&[GROUP])), ..Part::whole() };
-    let there = Part { groups: named(&[GROUP]), ..Part::plain() };
-    *world.peers.spread.lock().unwrap() = Some(Spread { here, peers: vec![(NodeId(2), there)], view: None });
+    let here = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::whole() };
+    let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::plain() };
+    *world.peers.spread.lock().unwrap() = Some(FanOut { here, peers: vec![(NodeId(2), there)], view: None });
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
     world.broker.will_due(&ClientId::new("w").unwrap(), &message("s"), true);
     let mut finding = Box::pin(world.broker.clone().find_members());
@@ -193,7 +193,7 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
 async fn a_publish_that_only_others_want_has_matched() {
     let world = World::default();
     let from = world.connect("publisher").await;
-    let spread = Spread { peers: vec![(NodeId(2), Part::plain())], ..Spread::here() };
+    let spread = FanOut { peers: vec![(NodeId(2), NodeDelivery::plain())], ..FanOut::here() };
     *world.peers.spread.lock().unwrap() = Some(spread);
     let mut published = Box::pin(world.broker.publish(from.connection(), &message_at("x", QoS::AtLeastOnce)).verdict());
     assert_eq!(poll(&mut published), Poll::Ready(ACCEPTED));
@@ -208,7 +208,7 @@ async fn given(strategy: Strategy, hashes: std::ops::Range<u64>, messages: usize
     }
     let counts = |client_hash| {
         for _ in 0..messages {
-            let part = Part { groups: named(&[GROUP]), client_hash, ..Part::none() };
+            let part = NodeDelivery { groups: named(&[GROUP]), client_hash, ..NodeDelivery::none() };
             world.broker.deliver_part(message("s"), &part);
         }
         members.each_ref().map(|member| topics(member.connection()).len())
@@ -237,7 +237,7 @@ async fn by_the_hash_a_member_that_is_away_or_full_hands_its_clients_to_one_othe
         world.subscribe_at(member, GROUP, QoS::AtLeastOnce);
     }
     let send = |topic: &str| {
-        let part = Part { groups: named(&[GROUP]), client_hash: 2, ..Part::none() };
+        let part = NodeDelivery { groups: named(&[GROUP]), client_hash: 2, ..NodeDelivery::none() };
         world.broker.deliver_part(message_at(topic, QoS::AtLeastOnce), &part).unserved
     };
     assert_eq!(send("s"), []);

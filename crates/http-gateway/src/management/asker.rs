@@ -3,7 +3,7 @@
 use super::{Call, path::Resource};
 use crate::{
     authentication::{self, source_address},
-    config::GatewayParts,
+    config::Dependencies,
     error_response::Problem,
     in_runtime::InRuntime,
 };
@@ -22,7 +22,7 @@ pub(super) struct Asker {
 impl Asker {
     /// Authenticates and looks at the role. A stored user may change its own password, whatever its role.
     pub(super) async fn of(
-        parts: &GatewayParts,
+        parts: &Dependencies,
         request: &Request,
         resource: &Resource,
         wanted: Role,

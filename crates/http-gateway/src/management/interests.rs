@@ -102,7 +102,7 @@ async fn page(call: &Call<'_>, root: &str, with_members: bool) -> Result<Interes
         limit: usize::try_from(limit).unwrap_or(usize::MAX),
         with_members,
     };
-    let _seat = call.worker.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
+    let _permit = call.worker.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
     let future = pin!(call.parts.interests.interests(question));
     Ok(InRuntime { runtime: &call.parts.runtime, future }.await?)
 }

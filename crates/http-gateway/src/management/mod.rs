@@ -34,7 +34,7 @@ mod will;
 
 use crate::{
     body::Body,
-    config::GatewayParts,
+    config::Dependencies,
     error_response::Problem,
     request_body,
     worker::{Worker, whole},
@@ -205,7 +205,7 @@ pub(crate) fn routes() -> Vec<(&'static str, &'static str, String)> {
 /// What every call has.
 struct Call<'a> {
     worker: &'a Worker,
-    parts: &'a GatewayParts,
+    parts: &'a Dependencies,
     asker: Asker,
     query: Option<String>,
 }

@@ -50,7 +50,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true)?;
     let limit = parameters.number("limit", 1..=REFUSALS_KEPT as u64, "limit is 1 to 1000")?.unwrap_or(MOST);
     let text = parameters.get("text").unwrap_or_default();
-    let _seat = call.worker.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
+    let _permit = call.worker.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
     let future = pin!(call.parts.refusals.refusals(text, usize::try_from(limit).unwrap_or(usize::MAX)));
     let found = InRuntime { runtime: &call.parts.runtime, future }.await;
     let membership = &call.parts.membership;

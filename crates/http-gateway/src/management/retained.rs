@@ -56,7 +56,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         None => Some(RetainedPlace::default()),
         Some(text) => Some(read(text).ok_or(Problem::BAD_CURSOR)?),
     };
-    let _seat = call.worker.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
+    let _permit = call.worker.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
     let mut retained = Vec::new();
     for _ in 0..READS_MAX {
         let Some(from) = place.take() else { break };

@@ -3,7 +3,7 @@
 use crate::{fakes::Call, fakes::Fake};
 use async_trait::async_trait;
 use rollcall_contracts::{
-    ClaimError, ClaimGranted, ClientsPage, ClientsQuestion, PresenceAnswer, PresenceQuestions, PresenceStore, Recorded,
+    ClaimError, ClaimGranted, ClientsPage, ClientsQuestion, PresenceAnswer, PresenceQueries, PresenceStore, Recorded,
     StatusAnswer, StatusError,
 };
 use rollcall_presence::OwedWill;
@@ -37,7 +37,7 @@ impl PresenceStore for Fake {
 }
 
 #[async_trait]
-impl PresenceQuestions for Fake {
+impl PresenceQueries for Fake {
     async fn statuses(&self, client_ids: Vec<ClientId>) -> Result<Vec<StatusAnswer>, StatusError> {
         self.0.note(Call::Statuses(client_ids.iter().map(|id| id.as_str().to_owned()).collect()));
         self.let_go().await;

@@ -15,7 +15,7 @@ use rollcall_contracts::{
     HeldSubscription, InterestPage, InterestQuestion, KeepAliveError, KnownClient, PublishError, PublishTaken,
     QueryRefusal, ReadinessReport, Role, StatusAnswer, StatusError,
 };
-use rollcall_http_gateway::{Gateway, GatewayConfig, GatewayParts, Listen};
+use rollcall_http_gateway::{Dependencies, Gateway, GatewayConfig, Listen};
 use rollcall_presence::OwedWill;
 use rollcall_types::{Epoch, LogIndex, Message, NodeName, PartitionId};
 use std::{
@@ -211,10 +211,10 @@ pub(crate) struct Running {
 static RECORDER: LazyLock<PrometheusHandle> =
     LazyLock::new(|| PrometheusBuilder::new().install_recorder().expect("no other recorder is installed"));
 
-pub(crate) fn parts(world: &Arc<World>, runtime: &Runtime) -> GatewayParts {
+pub(crate) fn parts(world: &Arc<World>, runtime: &Runtime) -> Dependencies {
     LazyLock::force(&RECORDER);
     let fake = Arc::new(Fake(Arc::clone(world)));
-    GatewayParts {
+    Dependencies {
         presence: fake.clone(),
         questions: fake.clone(),
         feeds: world.feeds.clone(),

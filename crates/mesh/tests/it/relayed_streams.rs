@@ -99,7 +99,7 @@ async fn nothing_counts_as_taken_while_no_way_is_left_and_everything_is_taken_on
     trio.wire.set(Mode::Cut);
     trio.is_relayed(true).await;
     assert!(within(trio.streams.send(PEER, item(2)).await.unwrap().taken()).await);
-    // What the common node has taken, nobody has: it hangs there.
+    // What the relay has taken, nobody has: it hangs there.
     trio.common_wire.set(Mode::Stall);
     let mut hanging = std::pin::pin!(trio.streams.send(PEER, item(3)).await.unwrap().answer());
     trio.is_relayed(false).await;

@@ -1,4 +1,4 @@
-//! Calls over a common node, where a pair of nodes has no link.
+//! Calls over a relay, where a pair of nodes has no link.
 
 use crate::{
     nodes::{ECHO, FACTS, NEVER, NOTE, Node, REFUSE, WITHIN, until, within},

@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use rollcall_contracts::{
-    Announced, CallError, Charge, KeepAliveError, OwnerLinks, Part, PeerPublisher, Queueing, RouteBoard, Spread,
-    Unserved,
+    Announced, CallError, FanOut, KeepAliveError, NodeDelivery, OwnerLinks, PeerPublisher, PendingAcks, Queueing,
+    RouteBoard, Unserved,
 };
 use rollcall_types::{ClientId, Epoch, Home, Message, NodeId, NodeName};
 use std::{
@@ -19,7 +19,7 @@ pub(crate) struct FakePeers {
     /// When there is one, the next message waits for its answer.
     pub(crate) answer: Mutex<Option<oneshot::Receiver<bool>>>,
     /// Who gets the next messages; otherwise everybody here, and all other nodes.
-    pub(crate) spread: Mutex<Option<Spread>>,
+    pub(crate) spread: Mutex<Option<FanOut>>,
     /// Homes of every shared group, in the order they are chosen in; what they do with a message.
     pub(crate) homes: Mutex<Vec<(Home, bool)>>,
     /// What was sent to one node for a shared group.
@@ -27,11 +27,11 @@ pub(crate) struct FakePeers {
 }
 
 impl PeerPublisher for FakePeers {
-    fn spread(&self, _: &str, _: u64) -> Spread {
-        self.spread.lock().unwrap().clone().unwrap_or(Spread::here())
+    fn spread(&self, _: &str, _: u64) -> FanOut {
+        self.spread.lock().unwrap().clone().unwrap_or(FanOut::here())
     }
 
-    fn spread_about(&self, topic: &str, _: &ClientId) -> Spread {
+    fn spread_about(&self, topic: &str, _: &ClientId) -> FanOut {
         self.spread(topic, 0)
     }
 
@@ -39,11 +39,11 @@ impl PeerPublisher for FakePeers {
         self.homes.lock().unwrap().iter().map(|(home, _)| *home).find(|home| !unserved.tried.contains(home))
     }
 
-    fn publish_to_peers(&self, message: Arc<Message>, _: Vec<(NodeId, Part)>) {
+    fn publish_to_peers(&self, message: Arc<Message>, _: Vec<(NodeId, NodeDelivery)>) {
         self.published.lock().unwrap().push(message);
     }
 
-    fn publish(self: Arc<Self>, message: Arc<Message>, spread: Spread) -> Queueing {
+    fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> Queueing {
         let mut unserved = Vec::new();
         for (node, part) in spread.peers {
             let home = Home::Peer(node);
@@ -66,11 +66,11 @@ impl PeerPublisher for FakePeers {
             }
             unserved
         });
-        Charge { nodes, taken }.queued()
+        PendingAcks { nodes, taken }.queued()
     }
 
     /// So that every message is seen.
-    fn concerns_nobody(&self, _: &Spread) -> bool {
+    fn concerns_nobody(&self, _: &FanOut) -> bool {
         false
     }
 }
