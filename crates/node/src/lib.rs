@@ -22,7 +22,6 @@ mod feed_reader;
 mod first_accounts;
 mod formation;
 mod founding;
-mod from_peers;
 mod ignored_settings;
 pub mod inspect;
 mod introduction;
@@ -38,23 +37,15 @@ mod mesh_certificates;
 mod mesh_certificates_test;
 mod metrics_text;
 mod node;
-mod own_routes;
-mod owner_links;
-mod parts;
 mod peer_calls;
-mod peer_publisher;
-#[cfg(test)]
-mod peer_publisher_test;
 mod quota_seat;
 mod readiness;
 mod reconcile;
 mod restoring;
 mod serving;
-mod session_links;
 mod settings;
 #[cfg(test)]
 mod stored_test;
-mod told_routes;
 
 pub use check::check;
 pub use errors::StartError;

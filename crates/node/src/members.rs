@@ -5,12 +5,11 @@ use crate::{
     config::Config,
     formation::Greeting,
     late_presence::LatePresence,
-    peer_publisher::Forwarder,
     quota_seat::NodeQuota,
     settings::{even_levels, even_rates},
-    told_routes::Standing,
 };
 use rollcall_cluster::{ClusterState, Hello};
+use rollcall_forwarding::{Forwarder, Standing};
 use rollcall_mesh::Mesh;
 use rollcall_raft::Replication;
 use rollcall_types::{NodeId, Owner};

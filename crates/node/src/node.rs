@@ -23,13 +23,10 @@ use crate::{
     management::Management,
     members::Members,
     mesh_certificates, metrics_text,
-    owner_links::MeshOwnerLinks,
     peer_calls::{PeerCalls, PeerDependencies},
-    peer_publisher::{COMPARE_EVERY, Forwarder},
     quota_seat::NodeQuota,
     readiness::{Log, Looked, NodeReadiness},
     serving::Serving,
-    session_links::MeshSessionLinks,
     settings,
 };
 use futures_util::future::BoxFuture;
@@ -41,6 +38,7 @@ use rollcall_cluster::{
 };
 use rollcall_contracts::EnhancedAuthenticator;
 use rollcall_controller::{LeaseManager, NodeLeaseGate, stay_informed};
+use rollcall_forwarding::{COMPARE_EVERY, Forwarder, MeshOwnerLinks, MeshSessionLinks};
 use rollcall_http_gateway::{Addresses, Dependencies, Gateway};
 use rollcall_mesh::Mesh;
 use rollcall_raft::{FeedSink, GroupsConfig, Replication, payload};

@@ -1,12 +1,13 @@
 //! What peers ask of this node, and which part answers.
 
-use crate::{from_peers::StreamReceiver, late_presence::ending_of, owner_links, peer_publisher::Routes};
+use crate::late_presence::ending_of;
 use async_trait::async_trait;
 use bytes::Bytes;
 use prost::Message as _;
 use rollcall_broker::Broker;
 use rollcall_contracts::{ConnectionEnding as _, DeliveryTarget as _, PeerCall, PeerHandler};
 use rollcall_controller::LeaseManager;
+use rollcall_forwarding::{Routes, StreamReceiver, answer_keep_alive, answer_point_to_point};
 use rollcall_mesh::{IncomingStreams, SnapshotHandler};
 use rollcall_proto::{ClaimEnded, DeliverRequest, HeartbeatRequest, Kind};
 use rollcall_raft::{Replication, payload};
@@ -72,8 +73,8 @@ impl PeerHandler for PeerCalls {
                 }
                 Ok(Bytes::new())
             }
-            Kind::PointToPoint => owner_links::answer_peer(&parts.broker, &call.payload),
-            Kind::KeepAlive => owner_links::change_for_peer(&parts.broker, &call.payload).await,
+            Kind::PointToPoint => answer_point_to_point(&parts.broker, &call.payload),
+            Kind::KeepAlive => answer_keep_alive(&parts.broker, &call.payload).await,
             Kind::SessionHandover => parts.broker.answer_handover(&call.payload).await,
             Kind::Stream => {
                 let streams = self.streams.get().ok_or("this node is starting")?;

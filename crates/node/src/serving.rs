@@ -8,7 +8,6 @@ use crate::{
     event_feeds::EventFeeds,
     introduction::Introducing,
     members::{self, Rest},
-    peer_publisher::Forwarder,
     quota_seat::NodeQuota,
     readiness::NodeReadiness,
     reconcile,
@@ -20,6 +19,7 @@ use rollcall_cluster::{
 };
 use rollcall_contracts::QuotaShare as _;
 use rollcall_controller::{LeaseEnd, LeaseManager, LeaseRenewal, NodeLeaseGate, renew_lease};
+use rollcall_forwarding::Forwarder;
 use rollcall_mqtt_listener::{ListenerConfig, MqttListeners, StartError as ListenError};
 use rollcall_raft::Replication;
 use rollcall_session::Order;

@@ -1,6 +1,6 @@
 //! What the streams of the other nodes bring: messages for this node's subscribers, and their routes.
 
-use crate::{parts, peer_publisher::Routes};
+use crate::{forwarder::Routes, stream_items};
 use bytes::Bytes;
 use metrics::{Counter, counter};
 use prost::Message as _;
@@ -15,14 +15,15 @@ use std::{sync::Arc, time::Duration};
 const RECEIVED: &str = "rollcall_peer_messages_received_total";
 
 /// Hands what comes to this node's subscribers, and to its view of the peers' routes.
-pub(crate) struct StreamReceiver {
+pub struct StreamReceiver {
     broker: Arc<dyn DeliveryTarget>,
     routes: Arc<Routes>,
     received: Counter,
 }
 
 impl StreamReceiver {
-    pub(crate) fn new(broker: Arc<dyn DeliveryTarget>, routes: Arc<Routes>) -> Self {
+    /// Messages go to the broker, and routes into the table.
+    pub fn new(broker: Arc<dyn DeliveryTarget>, routes: Arc<Routes>) -> Self {
         StreamReceiver { broker, routes, received: counter!(RECEIVED) }
     }
 
@@ -36,7 +37,7 @@ impl StreamReceiver {
         let PartTaken { unserved, wait } = self.broker.deliver_part(Arc::new(message), part);
         // A group that goes on to another node takes its time anyway.
         match wait {
-            _ if !unserved.is_empty() => Taken::Answered(parts::not_served(part, &unserved)),
+            _ if !unserved.is_empty() => Taken::Answered(stream_items::not_served(part, &unserved)),
             Some(wait) => Taken::Slowly(wait),
             None => Taken::Yes,
         }

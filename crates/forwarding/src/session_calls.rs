@@ -1,6 +1,6 @@
 //! What brokers say about sessions that move, over the mesh.
 
-use crate::peer_publisher::Forwarder;
+use crate::forwarder::Forwarder;
 use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_contracts::{CallError, SessionLinks};
@@ -10,9 +10,11 @@ use rollcall_types::NodeId;
 use std::{sync::Arc, time::Duration};
 
 /// The way to the sessions of other nodes, over the mesh.
-pub(crate) struct MeshSessionLinks {
-    pub(crate) groups: Arc<Groups>,
-    pub(crate) forwarder: Arc<Forwarder>,
+pub struct MeshSessionLinks {
+    /// Their mesh carries the calls.
+    pub groups: Arc<Groups>,
+    /// It knows the live nodes, and what is on its way to them.
+    pub forwarder: Arc<Forwarder>,
 }
 
 #[async_trait]

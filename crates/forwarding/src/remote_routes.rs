@@ -16,11 +16,11 @@ const ROUTES_OF_PEER_MAX: usize = 4_000_000;
 
 /// A member as this node knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Standing {
+pub struct Standing {
     /// Its last incarnation.
-    pub(crate) last: Incarnation,
+    pub last: Incarnation,
     /// It serves, or may soon.
-    pub(crate) alive: bool,
+    pub alive: bool,
 }
 
 /// What the others told.

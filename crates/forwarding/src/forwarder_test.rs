@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::{formation::Greeting, from_peers::StreamReceiver, peer_publisher::Forwarder, told_routes::Standing};
+use crate::{forwarder::Forwarder, receiver::StreamReceiver, remote_routes::Standing};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -10,7 +10,7 @@ use rollcall_contracts::{
     DeliveryTarget, FanOut, NodeDelivery, PartTaken, PeerCall, PeerHandler, PeerPublisher as _, PendingAcks,
     RouteBoard as _, Unserved,
 };
-use rollcall_mesh::{IncomingStreams, Mesh, MeshConfig};
+use rollcall_mesh::{HelloSource, IncomingStreams, Mesh, MeshConfig};
 use rollcall_types::{Home, Incarnation, Message, MessageProperties, NodeId, NodeName, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,6 +20,14 @@ use std::{
 };
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+
+struct NoHello;
+
+impl HelloSource for NoHello {
+    fn hello(&self) -> Vec<u8> {
+        Vec::new()
+    }
+}
 
 const WITHIN: Duration = Duration::from_secs(20);
 const GROUP: &str = "$share/g/s";
@@ -68,7 +76,7 @@ impl Node {
         let address = listener.local_addr().unwrap().to_string();
         let config = MeshConfig::new(listener, address, "lab".to_owned(), NodeName(format!("n{id}")));
         let answers = Arc::new(Answers::default());
-        let mesh = Arc::new(Mesh::start(config, answers.clone(), Arc::new(Greeting::default())).unwrap());
+        let mesh = Arc::new(Mesh::start(config, answers.clone(), Arc::new(NoHello)).unwrap());
         mesh.identify(NodeId(id), "c1".to_owned());
         let forwarder = Arc::new(Forwarder::default());
         forwarder.set_mesh(mesh.clone());

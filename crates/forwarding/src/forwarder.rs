@@ -2,12 +2,12 @@
 //!
 //! A message goes to the nodes that told a route for it, and to those that have not told yet. There is a stream to each
 //! node that serves, or may soon: what waits for one that is fenced concerns nobody any more. What comes from the others
-//! is `from_peers.rs`, what the items look like `parts.rs`.
+//! is `receiver.rs`, what the items look like `stream_items.rs`.
 
 use crate::{
-    own_routes::LocalRoutes,
-    parts::{Items, failed_groups},
-    told_routes::{RemoteRoutes, Standing},
+    local_routes::LocalRoutes,
+    remote_routes::{RemoteRoutes, Standing},
+    stream_items::{Items, failed_groups},
 };
 use bytes::Bytes;
 use futures_util::future::{Either, join_all};
@@ -29,11 +29,11 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// How often the other nodes compare what they know of this node's routes.
-pub(crate) const COMPARE_EVERY: Duration = Duration::from_secs(10);
+pub const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
 /// Hands publishes of this node's clients to the other nodes that want them, and tells those what is wanted here.
 #[derive(Default)]
-pub(crate) struct Forwarder {
+pub struct Forwarder {
     streams: OnceLock<OutgoingStreams>,
     routes: Arc<Routes>,
     begun: watch::Sender<Incarnation>,
@@ -42,7 +42,7 @@ pub(crate) struct Forwarder {
 
 /// What is told and what was told. Where both are locked, `own` comes first.
 #[derive(Default)]
-pub(crate) struct Routes {
+pub struct Routes {
     own: Mutex<LocalRoutes>,
     told: RwLock<RemoteRoutes>,
     /// Grows whenever a peer has told something new.
@@ -89,22 +89,22 @@ impl StreamOpening for Routes {
 
 impl Forwarder {
     /// Members of shared groups are chosen by this strategy.
-    pub(crate) fn new(strategy: Strategy) -> Self {
+    pub fn new(strategy: Strategy) -> Self {
         Forwarder { routes: Arc::new(Routes::new(strategy)), ..Forwarder::default() }
     }
 
     /// For what peers tell.
-    pub(crate) fn routes(&self) -> Arc<Routes> {
+    pub fn routes(&self) -> Arc<Routes> {
         self.routes.clone()
     }
 
     /// The links exist from now on.
-    pub(crate) fn set_mesh(&self, mesh: Arc<Mesh>) {
+    pub fn set_mesh(&self, mesh: Arc<Mesh>) {
         let _ = self.streams.set(OutgoingStreams::new(mesh, self.routes.clone()));
     }
 
     /// Who this node is, from now on.
-    pub(crate) fn identify(&self, me: NodeId) {
+    pub fn identify(&self, me: NodeId) {
         let _ = self.me.set(me);
         self.routes.told.write().identify(me);
     }
@@ -115,7 +115,7 @@ impl Forwarder {
     }
 
     /// The other members, and the incarnation of this node that serves, or may soon.
-    pub(crate) fn set_members(&self, me: Option<Incarnation>, members: &BTreeMap<NodeId, Standing>) {
+    pub fn set_members(&self, me: Option<Incarnation>, members: &BTreeMap<NodeId, Standing>) {
         let Some(streams) = self.streams.get() else { return };
         let me = me.unwrap_or_default();
         let live: BTreeMap<NodeId, Incarnation> = members
@@ -140,7 +140,7 @@ impl Forwarder {
     }
 
     /// Waits until messages go where clients of this incarnation want them: all members that came before are known.
-    pub(crate) async fn begun(&self, incarnation: Incarnation) {
+    pub async fn begun(&self, incarnation: Incarnation) {
         // The sender lives as long as this.
         let _ = self.begun.subscribe().wait_for(|begun| *begun >= incarnation).await;
     }
@@ -160,7 +160,7 @@ impl Forwarder {
     }
 
     /// Has the other nodes compare every so often, so that no difference lasts.
-    pub(crate) async fn compare_now_and_then(&self, every: Duration, stop: CancellationToken) {
+    pub async fn compare_now_and_then(&self, every: Duration, stop: CancellationToken) {
         loop {
             tokio::select! {
                 biased;
@@ -177,7 +177,7 @@ impl Forwarder {
     }
 
     /// Ends all streams; what waits is lost.
-    pub(crate) async fn shutdown(&self) {
+    pub async fn shutdown(&self) {
         if let Some(streams) = self.streams.get() {
             streams.shutdown().await;
         }

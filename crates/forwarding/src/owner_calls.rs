@@ -49,7 +49,7 @@ enum KeepAliveAnswer {
 }
 
 /// The way to the owners, over the mesh.
-pub(crate) struct MeshOwnerLinks(pub(crate) Arc<Groups>);
+pub struct MeshOwnerLinks(pub Arc<Groups>);
 
 impl MeshOwnerLinks {
     fn named(&self, node: &NodeName) -> Option<NodeId> {
@@ -123,7 +123,7 @@ where
 
 /// Hands over what a peer sends to a client of this node. A message has a number, by which it is known when it comes again;
 /// nodes of earlier versions give none.
-pub(crate) fn answer_peer(broker: &Broker, request: &[u8]) -> Result<Bytes, String> {
+pub fn answer_point_to_point(broker: &Broker, request: &[u8]) -> Result<Bytes, String> {
     let (to_client, number): (ToClient, Option<u64>) = payload::decode_with_tail(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&to_client.client_id).map_err(|e| e.to_string())?;
     let taken = broker.deliver_to_client(&client_id, to_client.epoch, &Arc::new(to_client.message), number);
@@ -131,7 +131,7 @@ pub(crate) fn answer_peer(broker: &Broker, request: &[u8]) -> Result<Bytes, Stri
 }
 
 /// Changes the keep-alive of a client of this node, as a peer asks.
-pub(crate) async fn change_for_peer(broker: &Broker, request: &[u8]) -> Result<Bytes, String> {
+pub async fn answer_keep_alive(broker: &Broker, request: &[u8]) -> Result<Bytes, String> {
     let change: KeepAliveChange = payload::decode(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&change.client_id).map_err(|e| e.to_string())?;
     let answer = match broker.change_keep_alive_here(&client_id, change.epoch, change.keep_alive_s).await {

@@ -1,0 +1,22 @@
+//! Messages between nodes: who wants which topics, the ordered stream to each peer, and calls to a client's owner.
+//!
+//! Start reading at [`Forwarder`]; [`StreamReceiver`] is the other end. What does not belong here: links (`mesh`), matching
+//! (`routing`), sessions (`broker`).
+
+#![forbid(unsafe_code)]
+
+mod forwarder;
+#[cfg(test)]
+mod forwarder_test;
+mod local_routes;
+mod owner_calls;
+mod receiver;
+mod remote_routes;
+mod session_calls;
+mod stream_items;
+
+pub use forwarder::{COMPARE_EVERY, Forwarder, Routes};
+pub use owner_calls::{MeshOwnerLinks, answer_keep_alive, answer_point_to_point};
+pub use receiver::StreamReceiver;
+pub use remote_routes::Standing;
+pub use session_calls::MeshSessionLinks;
