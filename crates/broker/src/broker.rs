@@ -2,26 +2,22 @@
 
 use crate::{
     BrokerConfig, ClosingSignal, Connection, OpenSocket,
-    claims_told::ClaimsTold,
-    damping::FlappingLimit,
-    displaced_wills::DisplacedWills,
-    event_gaps::EventGaps,
-    events::SessionEvents,
-    expiry::Expiries,
+    connect::{
+        displaced_wills::DisplacedWills,
+        expiry::Expiries,
+        flapping::FlappingLimit,
+        registry::{Ended, Registry},
+        sockets::Sockets,
+    },
+    events::{SessionEvents, gaps::EventGaps, system_topics::SystemTopics},
     instance_limits::InstanceLimits,
     metrics::{DropReason, Metrics},
-    pressure::Slow,
+    publish::{backpressure::Slow, rate_wait::Lines, redispatch::Orphans},
     reconcile::Suspects,
-    redispatch::Orphans,
     refusals::RefusedLately,
-    registry::{Ended, Registry},
     retained::Retained,
-    session_store::SessionStore,
-    shared_lag::NamedGroups,
-    slowed::Lines,
-    sockets::Sockets,
-    subscriptions::Subscriptions,
-    system_topics::SystemTopics,
+    sessions::{claim_updates::ClaimsTold, store::SessionStore},
+    subscriptions::{Subscriptions, shared_lag::NamedGroups},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{

@@ -2,12 +2,12 @@
 //! nodes, since one without a connection stands in no record: the one of the latest claim counts, and others are out of
 //! date.
 //!
-//! What is asked of other nodes goes the way of sessions that move (`handover_wire.rs`); what they answer is below, too.
+//! What is asked of other nodes goes the way of sessions that move (`handover/wire.rs`); what they answer is below, too.
 
 use crate::{
     Broker, Connection, Subscribed,
     client_session::ClientSession,
-    handover_wire::{Done, MovedSubscription, Reply, Request, decode, encode},
+    handover::wire::{Done, MovedSubscription, Reply, Request, decode, encode},
 };
 use async_trait::async_trait;
 use futures_util::future::join_all;

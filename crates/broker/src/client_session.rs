@@ -10,8 +10,8 @@ mod moving;
 mod retained_first;
 
 use crate::{
-    held_back::{HeldBack, Overtaken},
-    pressure::{Asked, Pressed, Spell},
+    publish::backpressure::{Asked, Pressed, Spell},
+    retained::held_back::{HeldBack, Overtaken},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, EVENTS_ROOT};

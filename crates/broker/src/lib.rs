@@ -9,81 +9,48 @@
 //! What does not belong here: bytes, codecs, sockets, Raft, the mesh, accounts.
 //!
 //! Sessions outlive their connections on this node until their expiry, and a CONNECT on this node resumes them; one on
-//! another node brings them there (`handover.rs`). A message of a
+//! another node brings them there (`handover/fetch.rs`). A message of a
 //! shared subscription goes to one member in the cluster: the publisher's node chooses a node, that node a member.
 //!
-//! Start reading at `connect.rs`, the way of a CONNECT; `registry.rs` has the one slot per client id,
+//! Start reading at `connect/mod.rs`, the way of a CONNECT; `connect/registry.rs` has the one slot per client id,
 //! `client_session.rs` what outlives a connection.
 
 #![forbid(unsafe_code)]
 
 mod access;
-mod announce;
 mod broker;
-mod claims_told;
 mod client_control;
 mod client_session;
 mod config;
 mod connect;
-mod connection;
-mod damping;
 mod data_plane;
-mod displaced_wills;
 mod drain;
-mod enhanced;
-mod event_gaps;
 mod events;
-mod expiry;
 mod handover;
-mod handover_answers;
-mod handover_search;
-mod handover_wire;
-mod held_back;
-mod held_claim;
 mod instance_limits;
-mod interests;
 mod keep_alive;
-mod memory_sessions;
-mod message_rate;
 mod metrics;
-mod options;
-mod peer;
-mod point_to_point;
-mod pressure;
 mod publish;
-mod published;
 mod reconcile;
-mod redispatch;
 mod refusals;
-mod registry;
 mod retained;
-mod retained_serving;
-mod session_store;
 mod sessions;
-mod shared;
-mod shared_lag;
-mod slowed;
-mod sockets;
-mod standing_order;
-mod subscribe;
 mod subscriptions;
-mod system_topics;
-mod waiting_room;
 
-pub use announce::{LaterAnswers, Subscribed};
 pub use broker::Broker;
 pub use config::BrokerConfig;
-pub use connection::{Connection, ToConnection};
+pub use connect::connection::{Connection, ToConnection};
+pub use connect::enhanced::{Authenticated, Exchange, Proved};
+pub use connect::held_claim::HeldClaim;
+pub use connect::peer::Peer;
+pub use connect::sockets::{ClosingSignal, OpenSocket};
 pub use drain::DrainReport;
-pub use enhanced::{Authenticated, Exchange, Proved};
 pub use events::SubscribersEased;
-pub use held_claim::HeldClaim;
-pub use memory_sessions::MemorySessions;
 pub use metrics::describe_metrics;
-pub use peer::Peer;
-pub use published::{BeforeDelivery, LaterVerdict, Published};
+pub use publish::verdict::{BeforeDelivery, LaterVerdict, Published};
 pub use reconcile::Reconciled;
 pub use refusals::Refused;
-pub use session_store::{DetachedSession, NotKept, SessionStore, SessionsUnavailable};
-pub use sockets::{ClosingSignal, OpenSocket};
-pub use subscribe::OverRate;
+pub use sessions::in_memory::MemorySessions;
+pub use sessions::store::{DetachedSession, NotKept, SessionStore, SessionsUnavailable};
+pub use subscriptions::announce::{LaterAnswers, Subscribed};
+pub use subscriptions::subscribe::OverRate;

@@ -2,7 +2,7 @@
 
 use crate::{
     Broker,
-    handover_wire::{Reply, Request},
+    handover::wire::{Reply, Request},
 };
 use async_trait::async_trait;
 use parking_lot::Mutex;

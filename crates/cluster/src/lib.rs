@@ -11,10 +11,6 @@
 #![forbid(unsafe_code)]
 
 mod access;
-mod account;
-mod api_token;
-mod audit;
-mod certificates;
 mod clock;
 mod command;
 pub mod formation;
@@ -22,7 +18,6 @@ mod introduction;
 pub mod invariants;
 mod lease;
 mod liveness;
-mod managed;
 mod member;
 mod membership;
 mod outcome;
@@ -30,14 +25,17 @@ pub mod planner;
 mod policy;
 pub mod rebalance;
 mod restore;
-mod scram_keys;
 mod state;
 
+pub use access::account::{Role, USERNAME_BYTES_MAX, User, UserError};
+pub use access::api_token::{ApiToken, TOKEN_HASH_BYTES, TOKEN_REMARK_BYTES_MAX};
+pub use access::audit::{AUDIT_RECORDS_MAX, Actor, AuditRecord};
+pub use access::certificates::{
+    AUTHORITIES_MAX, Authority, CertificateState, DEVICE_CERTIFICATES_MAX, DeviceCertificate,
+};
+pub use access::managed::{CONDITION_TAGS_MAX, Condition, Deed, Managed, ManagedChange, NOTE_BYTES_MAX, PasswordHash};
+pub use access::scram_keys::{SCRAM_KEY_BYTES, ScramKeys};
 pub use access::{AccessState, BLOCK_RULES_MAX, TOKENS_MAX};
-pub use account::{Role, USERNAME_BYTES_MAX, User, UserError};
-pub use api_token::{ApiToken, TOKEN_HASH_BYTES, TOKEN_REMARK_BYTES_MAX};
-pub use audit::{AUDIT_RECORDS_MAX, Actor, AuditRecord};
-pub use certificates::{AUTHORITIES_MAX, Authority, CertificateState, DEVICE_CERTIFICATES_MAX, DeviceCertificate};
 pub use clock::ClusterClock;
 pub use command::{ClusterChange, ClusterCommand, Founding, FoundingError, FoundingMember};
 pub use formation::{Formation, FormedCluster, FoundingPlan, Hello, KnownMember, SeedAnswer};
@@ -47,7 +45,6 @@ pub use lease::{
     LeaseTermsError, MARGIN_MS_MAX, NodeLease, Received, Reception, SignsOfLife, Silent, UNHEARD_MS_MAX,
 };
 pub use liveness::{Liveness, LivenessChange, Process, Registration, Silence};
-pub use managed::{CONDITION_TAGS_MAX, Condition, Deed, Managed, ManagedChange, NOTE_BYTES_MAX, PasswordHash};
 pub use member::{DirectoryId, Member, NodeAddresses};
 pub use outcome::{ClusterOutcome, ClusterRefusal};
 pub use policy::{
@@ -56,5 +53,4 @@ pub use policy::{
     RetainCondition,
 };
 pub use restore::{Restore, RestoreStep, RestoredItem};
-pub use scram_keys::{SCRAM_KEY_BYTES, ScramKeys};
 pub use state::{ClusterFacts, ClusterState, MEMBERS_MAX, POLICIES_MAX, USERS_MAX};

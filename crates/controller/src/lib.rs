@@ -9,12 +9,12 @@
 #![forbid(unsafe_code)]
 
 mod counter;
-mod duties;
 mod gate;
-mod keep;
+mod lease_manager;
+mod lease_renewal;
 pub mod metrics;
-mod walk;
+mod placement_reconciler;
 
-pub use duties::LeaseManager;
 pub use gate::{Moment, NodeLeaseGate};
-pub use keep::{LeaseEnd, LeaseRenewal, renew_lease, stay_informed};
+pub use lease_manager::LeaseManager;
+pub use lease_renewal::{LeaseEnd, LeaseRenewal, renew_lease, stay_informed};

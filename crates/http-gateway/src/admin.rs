@@ -5,11 +5,11 @@ use crate::{
     body::Body,
     config::Dependencies,
     console,
+    data_plane::worker::{Worker, WorkerFactory, whole},
     error_response::{Problem, READ_METHODS},
     management,
-    proxies::name_client,
+    request::proxies::name_client,
     response::{json, page},
-    worker::{Worker, WorkerFactory, whole},
 };
 use actix_http::{Method, Request, Response, StatusCode};
 use actix_web::dev::{AppConfig, Service, ServiceFactory};

@@ -1,6 +1,6 @@
 //! The body of a response: whole, or made as the socket takes it: a stream of events, or the pieces of a file.
 
-use crate::event_stream::EventStream;
+use crate::events::stream::EventStream;
 use actix_http::body::{BodySize, MessageBody};
 use bytes::Bytes;
 use rollcall_contracts::PiecesCut;

@@ -3,7 +3,10 @@
 //! `type` is `about:blank`, so `title` is the status phrase (RFC 9457, 4.2.1); programs read `code`. Texts are fixed:
 //! nothing of the request is echoed.
 
-use crate::{client_id_path::BadClientId, parameters::BadParameter, route::Route};
+use crate::{
+    data_plane::route::Route,
+    request::{client_id_path::BadClientId, parameters::BadParameter},
+};
 use actix_http::{
     Response, StatusCode,
     header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE},

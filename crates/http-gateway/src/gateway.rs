@@ -3,11 +3,10 @@
 
 use crate::{
     admin::AdminFactory,
-    client_certificate,
     config::{Dependencies, GatewayConfig, Listen},
-    connection_number,
+    data_plane::worker::WorkerFactory,
     error::GatewayError,
-    worker::WorkerFactory,
+    request::{client_certificate, connection_number},
 };
 use actix_web::{
     HttpServer,

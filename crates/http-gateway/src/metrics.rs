@@ -1,7 +1,7 @@
 //! Names and handles of the gateway's metrics. Handles are fetched once per worker, when the recorder must already be
 //! installed.
 
-use crate::{error_response::Problem, route::Route};
+use crate::{data_plane::route::Route, error_response::Problem};
 use actix_http::StatusCode;
 use metrics::{
     Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,

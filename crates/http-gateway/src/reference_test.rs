@@ -2,8 +2,8 @@
 //! status.
 
 use crate::{
+    data_plane::route::{ROUTES, Route},
     management::routes,
-    route::{ROUTES, Route},
 };
 use std::{collections::BTreeSet, fs, path::Path};
 

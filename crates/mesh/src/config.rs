@@ -1,8 +1,8 @@
 //! What a mesh is started with, and which settings are refused.
 
 use crate::{
-    dial::Resolve,
     limits::{CALL_QUEUE_MAX_DEFAULT, CALL_QUEUE_MAX_MAX, CLUSTER_NAME_BYTES_MAX},
+    transport::dial::Resolve,
 };
 use rollcall_types::NodeName;
 use std::{
@@ -148,7 +148,7 @@ impl MeshConfig {
             tls: None,
             me: NodeIdentity { name },
             call_queue_max: CALL_QUEUE_MAX_DEFAULT,
-            resolver: Arc::new(crate::dial::SystemResolver),
+            resolver: Arc::new(crate::transport::dial::SystemResolver),
         }
     }
 

@@ -1,10 +1,9 @@
 //! Asking for membership: one question of a node that has no id yet. What is asked and answered is the shells' business.
 
 use crate::{
-    dial,
-    dial::Dialled,
     limits::{HELLO_BYTES_MAX, HELLO_REPLY_BYTES_MAX, HELLO_REQUEST_BYTES_MAX, REFUSAL_BYTES_MAX},
     local::Local,
+    transport::dial::{self, Dialled},
 };
 use bytes::Bytes;
 use rollcall_contracts::CallError;

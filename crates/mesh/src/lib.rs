@@ -9,46 +9,29 @@
 
 #![forbid(unsafe_code)]
 
-mod batches;
 mod config;
-mod connection;
-mod dial;
-mod endpoint;
-mod inbound;
 mod join;
 mod limits;
-mod link;
-mod listen;
+mod links;
 mod local;
 mod mesh;
 mod metrics;
-mod passing_on;
-mod peer;
-mod peers;
-mod relaying;
-mod return_links;
-mod secret;
+mod relay;
 mod snapshot;
-mod stream_in;
-mod stream_out;
-mod stream_queue;
-#[cfg(test)]
-mod stream_ways_test;
-mod tls;
-mod unproved;
-mod ways;
+mod streams;
+mod transport;
 
 pub use config::{ConfigError, Listen, MeshConfig, MeshTls, NodeIdentity};
-pub use dial::{Resolve, SystemResolver};
 pub use join::JoinHandler;
 pub use limits::{
     CALL_DEADLINE_MAX, CALL_QUEUE_MAX_DEFAULT, HELLO_BYTES_MAX, LANE_QUEUE_MAX, LANES_PER_LINK_MAX, PAYLOAD_BYTES_MAX,
     SNAPSHOT_BYTES_MAX, SNAPSHOT_HEAD_BYTES_MAX, SNAPSHOT_PIECE_BYTES_MAX, STREAM_ITEM_BYTES_MAX,
 };
-pub use link::Answer;
+pub use links::link::Answer;
 pub use mesh::{HelloSource, Mesh, MeshError};
+pub use relay::next_hops::NextHop;
 pub use snapshot::SnapshotHandler;
-pub use stream_in::{IncomingStreams, StreamTarget, Taken};
-pub use stream_out::{OutgoingStreams, StreamOpening};
-pub use stream_queue::{NotQueued, Sent};
-pub use ways::NextHop;
+pub use streams::incoming::{IncomingStreams, StreamTarget, Taken};
+pub use streams::outgoing::{OutgoingStreams, StreamOpening};
+pub use streams::queue::{NotQueued, Sent};
+pub use transport::dial::{Resolve, SystemResolver};

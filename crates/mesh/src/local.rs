@@ -2,17 +2,14 @@
 
 use crate::{
     config::{MeshTls, is_loopback},
-    dial::Resolve,
-    inbound::InboundLinks,
     join::JoinHandler,
     limits::{NO_LINK_TOLD_EVERY, SNAPSHOTS_AT_ONCE_MAX},
+    links::{inbound::InboundLinks, peers::Peers, return_links::ReturnLinks},
     mesh::HelloSource,
     metrics::Metrics,
-    peers::Peers,
-    return_links::ReturnLinks,
-    secret::Secret,
+    relay::next_hops::NextHops,
     snapshot::SnapshotHandler,
-    ways::NextHops,
+    transport::{dial::Resolve, secret::Secret},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::PeerHandler;

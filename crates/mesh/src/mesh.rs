@@ -2,16 +2,16 @@
 
 use crate::{
     config::{ConfigError, Listen, MeshConfig, MeshTls},
-    dial,
     join::{self, JoinHandler},
     limits::{CALL_DEADLINE_MAX, SHUTDOWN_WAIT},
-    link::Answer,
-    listen,
+    links::link::Answer,
     local::{Dependencies, Identity, Local},
-    relaying,
-    secret::Secret,
+    relay::{
+        choice,
+        next_hops::{self, NextHop},
+    },
     snapshot::{self, Outgoing, SnapshotHandler},
-    ways::{self, NextHop},
+    transport::{dial, listen, secret::Secret},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -105,7 +105,7 @@ impl Mesh {
         }));
         let server = listen::server(&local).map_err(|e| MeshError::Tls(dial::with_causes(&e)))?;
         local.tasks.spawn(listen::run(Arc::clone(&local), listener, server));
-        local.tasks.spawn(relaying::run(Arc::clone(&local)));
+        local.tasks.spawn(choice::run(Arc::clone(&local)));
         Ok(Mesh { local, address })
     }
 
@@ -222,7 +222,7 @@ impl Mesh {
     ) -> Result<Answer, CallError> {
         let traceparent = trace::traceparent();
         let request = Request { kind, group, lane, deadline_ms: 0, payload, relayed: None, traceparent };
-        let begun = ways::begin(&self.local, to, request, deadline);
+        let begun = next_hops::begin(&self.local, to, request, deadline);
         if begun.is_err() {
             self.local.metrics.call(&begun);
         }

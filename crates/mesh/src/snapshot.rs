@@ -1,13 +1,12 @@
 //! Snapshots: cut into pieces by the sender, put together and bounded by the receiver.
 
 use crate::{
-    dial,
-    endpoint::version_refusal,
     limits::{
         DIAL_DEADLINE, MESSAGE_BYTES_MAX, REFUSAL_BYTES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_FIRST_ALLOCATION,
         SNAPSHOT_HEAD_BYTES_MAX, SNAPSHOT_PIECE_BYTES_MAX, SNAPSHOT_PIECE_WAIT,
     },
     local::Local,
+    transport::{dial, endpoint::version_refusal},
 };
 use bytes::Bytes;
 use rollcall_contracts::CallError;

@@ -1,7 +1,7 @@
 //! Making room: a socket before CONNACK that is asked to go does so unless its client has said something. Who is asked,
 //! and when, is the broker's affair.
 
-use crate::socket::Gate;
+use crate::transport::socket::Gate;
 use rollcall_broker::{Broker, OpenSocket};
 
 /// How often a thread's other work and the network are looked at between the question and the answer, so that bytes

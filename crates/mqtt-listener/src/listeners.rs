@@ -2,9 +2,9 @@
 
 use crate::{
     ListenerConfig,
-    accept::Listener,
     config::{Shared, Transport},
     serve::Accepted,
+    transport::accept::Listener,
     workers::Workers,
 };
 use rollcall_broker::Broker;

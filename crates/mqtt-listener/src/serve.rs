@@ -2,13 +2,14 @@
 
 use crate::{
     config::{Shared, Transport},
-    connection::{Dependencies, Engine},
+    connection::{Dependencies, Engine, outbound::Outbound},
     crowd::crowded_out,
-    layers::{self, Opened},
     metrics::Unanswered,
-    outbound::Outbound,
     refused::{self, NotOpened},
-    socket::Gate,
+    transport::{
+        layers::{self, Opened},
+        socket::Gate,
+    },
     wire::Wire,
 };
 use rollcall_broker::{ClosingSignal, OpenSocket};

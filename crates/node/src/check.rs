@@ -1,6 +1,11 @@
 //! What a node would refuse at its start, found without starting one: files are read, nobody is asked.
 
-use crate::{authenticators, config::Config, errors::StartError, first_accounts, settings};
+use crate::{
+    access::{authenticators, first_accounts},
+    config::Config,
+    errors::StartError,
+    settings,
+};
 
 /// All that is wrong with a configuration beyond what its own text tells.
 #[must_use]

@@ -1,6 +1,6 @@
 //! What a configuration says and what has no effect on a member of a cluster: somebody should know.
 
-use crate::{config::Config, formation};
+use crate::{config::Config, membership::formation};
 use rollcall_mesh::Mesh;
 use rollcall_raft::Replication;
 use std::sync::Arc;

@@ -6,46 +6,26 @@
 
 #![forbid(unsafe_code)]
 
-mod access_control;
-mod accounts;
-mod authenticators;
-#[cfg(test)]
-mod authenticators_test;
-mod backups;
+mod access;
+mod backup;
 mod check;
 pub mod config;
-mod devices;
 mod errors;
-mod event_feeds;
-mod event_progress;
-mod feed_reader;
-mod first_accounts;
-mod formation;
-mod founding;
+mod events;
 mod ignored_settings;
 pub mod inspect;
-mod introduction;
-mod joining;
 mod late_presence;
 mod late_retained;
-mod level_seat;
-mod management;
-mod members;
+mod membership;
 mod memory;
-mod mesh_certificates;
-#[cfg(test)]
-mod mesh_certificates_test;
 mod metrics_text;
 mod node;
-mod peer_calls;
-mod quota_seat;
+mod peers;
+mod quota;
 mod readiness;
 mod reconcile;
-mod restoring;
 mod serving;
 mod settings;
-#[cfg(test)]
-mod stored_test;
 
 pub use check::check;
 pub use errors::StartError;

@@ -5,26 +5,32 @@
 //! other way, clients first.
 
 use crate::{
-    access_control::ReplicatedAccess,
-    accounts::{self, ReplicatedAccounts},
-    authenticators::{self, Authenticators},
-    backups::ReplicatedBackups,
+    access::{
+        accounts::{self, ReplicatedAccounts},
+        authenticators::{self, Authenticators},
+        control::ReplicatedAccess,
+        devices::ReplicatedDevices,
+    },
+    backup::take::ReplicatedBackups,
     config::Config,
-    devices::ReplicatedDevices,
     errors::StartError,
-    event_feeds::EventFeeds,
-    feed_reader::FeedReader,
-    formation::{self, Greeting},
-    founding, ignored_settings,
-    introduction::Introducing,
+    events::{feed_reader::FeedReader, feeds::EventFeeds},
+    ignored_settings,
     late_presence::LatePresence,
     late_retained::LateRetained,
-    level_seat::CapacityShare,
-    management::Management,
-    members::Members,
-    mesh_certificates, metrics_text,
-    peer_calls::{PeerCalls, PeerDependencies},
-    quota_seat::NodeQuota,
+    membership::{
+        formation::{self, Greeting},
+        founding,
+        introduction::Introducing,
+        management::Management,
+        members::Members,
+    },
+    metrics_text,
+    peers::{
+        calls::{PeerCalls, PeerDependencies},
+        certificates,
+    },
+    quota::{capacity_share::CapacityShare, rate_share::NodeQuota},
     readiness::{Log, Looked, NodeReadiness},
     serving::Serving,
     settings,
@@ -183,7 +189,7 @@ impl Node {
         forwarder.set_mesh(Arc::clone(&mesh));
         let mesh_files = config.cluster.tls.as_ref();
         let mesh_certificates =
-            mesh_files.map(|files| mesh_certificates::watch(files, Arc::clone(&mesh), WATCH_EVERY)).transpose()?;
+            mesh_files.map(|files| certificates::watch(files, Arc::clone(&mesh), WATCH_EVERY)).transpose()?;
         let stop = CancellationToken::new();
         let shell = Shell {
             config,

@@ -1,6 +1,6 @@
 //! Ready means: joined, caught up, lease valid, storage sound, no invariant violated.
 
-use crate::{members::Rest, quota_seat::NodeQuota};
+use crate::{membership::members::Rest, quota::rate_share::NodeQuota};
 use parking_lot::Mutex;
 use rollcall_contracts::{LeaseGate as _, LogLevel, QuotaShare as _, Readiness, ReadinessReport};
 use rollcall_controller::{LeaseManager, NodeLeaseGate};

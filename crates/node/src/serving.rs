@@ -5,10 +5,12 @@
 
 use crate::{
     errors::StartError,
-    event_feeds::EventFeeds,
-    introduction::Introducing,
-    members::{self, Rest},
-    quota_seat::NodeQuota,
+    events::feeds::EventFeeds,
+    membership::{
+        introduction::Introducing,
+        members::{self, Rest},
+    },
+    quota::rate_share::NodeQuota,
     readiness::NodeReadiness,
     reconcile,
 };

@@ -9,25 +9,20 @@
 
 #![forbid(unsafe_code)]
 
-mod claim;
 mod command;
 mod connection_facts;
 mod displaced;
-mod ending;
 mod feed;
-mod fence;
-mod forget;
 pub mod invariants;
 mod outcome;
 mod page;
 mod query;
 mod record;
 mod records;
-mod restore;
 mod state;
 mod stored_v1;
 mod timeline;
-mod will;
+mod transitions;
 
 pub use command::{Batch, ClaimDetails, Housekeeping, Operation, PartitionCommand};
 pub use connection_facts::{ConnectionFacts, UnpackedFacts};
@@ -36,7 +31,7 @@ pub use feed::{FEED_AGE_MS_MAX_DEFAULT, FEED_ENTRIES_MAX_DEFAULT, Feed, FeedEntr
 pub use outcome::{Displaced, Outcome, Refusal, Status};
 pub use page::{ClientFacts, ClientFilter, ClientPage, ClientPageLimits, PagePlace};
 pub use record::{Offline, Record, SESSION_NEVER_EXPIRES_S};
-pub use restore::{RESTORED_EPOCHS_SKIPPED, RestoredClient};
 pub use state::{PartitionLimits, PartitionState};
 pub use stored_v1::{FeedEntryV1, PartitionStateV1};
-pub use will::OwedWill;
+pub use transitions::restore::{RESTORED_EPOCHS_SKIPPED, RestoredClient};
+pub use transitions::will::OwedWill;

@@ -1,11 +1,15 @@
 //! The replicated state of one partition and the door to it: [`PartitionState::apply`].
 //!
 //! A snapshot is this struct, serialized: all of it is state. The form of format version 1 is in `stored_v1.rs`. What does not belong here: the rules of single operations
-//! and steps (`claim.rs`, `fence.rs`, `forget.rs`), and questions (`query.rs`).
+//! and steps (`transitions/claim.rs`, `transitions/fence.rs`, `transitions/forget.rs`), and questions (`query.rs`).
 
 use crate::{
-    Batch, Housekeeping, Outcome, PartitionCommand, Record, Refusal, displaced::EndedByOthers, ending::Endings,
-    forget::Forgetting, record::Presence, records::Records, timeline::Timeline, will::WaitingWills,
+    Batch, Housekeeping, Outcome, PartitionCommand, Record, Refusal,
+    displaced::EndedByOthers,
+    record::Presence,
+    records::Records,
+    timeline::Timeline,
+    transitions::{ending::Endings, forget::Forgetting, will::WaitingWills},
 };
 use rollcall_types::{Epoch, Incarnation, LogIndex, NodeId, OperationNumber, Owner, PartitionId, RealTime};
 use serde::{Deserialize, Serialize};

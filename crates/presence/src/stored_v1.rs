@@ -6,11 +6,10 @@ use crate::{
     FeedEntry, PartitionState, Record, Transition, UnpackedFacts,
     displaced::EndedByOthers,
     feed::{FEED_AGE_MS_MAX_DEFAULT, Feed},
-    forget::Forgetting,
     record::Presence,
     records::Records,
     timeline::Timeline,
-    will::WaitingWills,
+    transitions::{forget::Forgetting, will::WaitingWills},
 };
 use rollcall_types::{
     ClientId, ClusterTime, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, OperationNumber, Owner, PartitionId,

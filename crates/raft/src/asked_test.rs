@@ -4,7 +4,7 @@
 
 use crate::{
     payload,
-    presence_reads::{Look, Seen, SeenStatus, SeenWhat},
+    reads::presence_reads::{Look, Seen, SeenStatus, SeenWhat},
     stored_test::hold,
 };
 use rollcall_presence::{ClientFacts, ClientFilter, ClientPage, OwedWill, PagePlace};

@@ -4,30 +4,26 @@
 //! so that every crate above would compile most of this one again, and openraft with it.
 
 use crate::{
-    cluster_client::ClusterClient,
+    backup::{restore_client::RestoreClient, state_reads::StateReads},
     config::{FORWARD_HOPS_MAX, GroupsConfig, READ_TRY},
-    feed_follower::{self, FeedSink},
-    feeds::Feeds,
-    group::GroupError,
-    groups::{Groups, Topology},
-    hosting::Hosting,
-    housekeeping, leadership,
+    feeds::{
+        Feeds,
+        follower::{self, FeedSink},
+    },
+    groups::{Groups, Topology, group::GroupError, hosting::Hosting, housekeeping, leadership, stores::AnyStores},
     metrics::Metrics,
-    operations,
     payload::{self, COMMAND_FORMAT_VERSION},
-    presence_client::PresenceClient,
-    presence_reads::PresenceReads,
-    questions::Queries,
-    read_point::ReadPoints,
-    reader::Reader,
-    restore_client::RestoreClient,
-    retained_client::RetainedClient,
-    retained_queue::retained_reply,
-    state_reads::StateReads,
-    stores::AnyStores,
-    term_check::{self, TermCheck},
-    waiters::TellAll,
+    reads::{
+        presence_reads::PresenceReads,
+        queries::Queries,
+        read_point::ReadPoints,
+        reader::Reader,
+        term_check::{self, TermCheck},
+        waiters::TellAll,
+    },
+    retained::{client::RetainedClient, queue::retained_reply},
     wire,
+    writes::{cluster_client::ClusterClient, operations, presence_client::PresenceClient},
 };
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -189,7 +185,7 @@ impl Replication {
         let sink: Arc<dyn FeedSink> = Arc::new(TellAll(vec![waiters, self.feeds.clone(), Arc::clone(sink)]));
         for p in 0..self.groups.topology().partitions {
             let follow =
-                feed_follower::follow(Arc::clone(&self.groups), PartitionId(p), Arc::clone(&sink), self.stop.clone());
+                follower::follow(Arc::clone(&self.groups), PartitionId(p), Arc::clone(&sink), self.stop.clone());
             self.tasks.spawn(follow);
         }
     }
@@ -269,7 +265,7 @@ impl Replication {
                 Kind::ReadFeed => {
                     let partition = GroupId(call.group).as_partition().ok_or("the cluster group has no feed")?;
                     let request = read::<ReadFeedRequest>(call.payload)?;
-                    written(&feed_follower::answer_peer(&self.groups, partition, &request).await?)
+                    written(&follower::answer_peer(&self.groups, partition, &request).await?)
                 }
                 Kind::Status => written(&self.statuses(read::<StatusRequest>(call.payload)?).await?),
                 other => Err(format!("{other:?} is not answered here")),
@@ -326,7 +322,7 @@ impl Replication {
         Ok(StatusReply { answers })
     }
 
-    fn handle(&self, group: u32) -> Result<Arc<crate::group::GroupHandle>, String> {
+    fn handle(&self, group: u32) -> Result<Arc<crate::groups::group::GroupHandle>, String> {
         self.groups.handle(GroupId(group)).ok_or_else(|| format!("group {group} has no replica here"))
     }
 

@@ -3,11 +3,15 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
-    partition::{Partition, PartitionEntry, PartitionOutcome},
+    backup::{
+        restore::{RestoreOutcome, RestorePart, partition_parts},
+        restore_client::RestoreProposal,
+    },
     payload,
-    replica::Replicated,
-    restore::{RestoreOutcome, RestorePart, partition_parts},
-    restore_client::RestoreProposal,
+    replica::{
+        Replicated,
+        partition::{Partition, PartitionEntry, PartitionOutcome},
+    },
     stored_test::{BY, LIMITS, NOW, apply_log, batch, hold, joint, log_id, normal},
 };
 use openraft::entry::RaftEntry as _;

@@ -5,12 +5,14 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
-    feed_follower::{decode_entry, encode_entry},
-    network::SnapshotHead,
-    partition::{Partition, PartitionEntry, PartitionOutcome},
+    feeds::follower::{decode_entry, encode_entry},
+    groups::network::SnapshotHead,
     payload::{self, COMMAND_FORMAT_VERSION, FEED_FORMAT_VERSION, FORMAT_VERSION, PARTITION_FORMAT_VERSION},
-    presence_reads::{Look, Seen, SeenWhat, look_at},
-    replica::{AnyReplica, Replica, Replicated},
+    reads::presence_reads::{Look, Seen, SeenWhat, look_at},
+    replica::{
+        AnyReplica, Replica, Replicated,
+        partition::{Partition, PartitionEntry, PartitionOutcome},
+    },
 };
 use openraft::{
     entry::RaftEntry as _,

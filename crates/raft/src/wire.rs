@@ -1,6 +1,6 @@
 //! Between the messages of `proto` and this crate's own values.
 
-use crate::read_point::{Ask, PointAnswer};
+use crate::reads::read_point::{Ask, PointAnswer};
 use rollcall_proto::{ReadPoint, ReadPointAnswer, ReadPointAsk, ReadPointReply, ReadPointRequest, read_point_answer};
 use rollcall_types::{GroupId, NodeId};
 

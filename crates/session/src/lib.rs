@@ -15,44 +15,33 @@
 
 #![forbid(unsafe_code)]
 
-mod alias;
-mod authentication;
 mod client_limit;
-mod connect;
 mod connection;
-mod delivery;
 mod ending;
 mod event;
-mod inbound;
-mod keep_alive;
 mod limits;
-mod memory;
 mod outgoing;
 mod packet;
-mod publishing;
-mod queue;
 mod reason;
 mod refusal;
-mod session;
-mod stored;
-mod window;
+mod state;
 
-pub use authentication::{Auth, AuthAnswer, AuthPurpose, Authenticating};
 pub use client_limit::ClientLimit;
-pub use connect::ConnectRequest;
 pub use connection::Connection;
-pub use delivery::{Delivery, OutgoingAlias, OutgoingPublish};
+pub use connection::authentication::{Auth, AuthAnswer, AuthPurpose, Authenticating};
+pub use connection::connect::ConnectRequest;
+pub use connection::keep_alive::KeepAlive;
 pub use ending::{Cause, Ending, Farewell, Fault, Phase, ending};
 pub use event::{Effect, Event, Order, PublishVerdict, Receipt, SubscribeAnswer, UnsubscribeAnswer};
-pub use keep_alive::KeepAlive;
 pub use limits::{INFLIGHT_V3, Limits};
-pub use memory::{Kept, QueueMemory, Weighed};
 pub use outgoing::{ConnAck, Outgoing};
 pub use packet::{
     Connect, DecodeFault, Packet, Password, Publish, RequestedSubscription, RetainHandling, Subscribe, UserProperties,
 };
-pub use queue::{Filled, Offered, Queue, QueueLimits};
 pub use reason::ReasonCode;
 pub use refusal::ConnectRefusal;
-pub use session::{EXPIRY_NEVER_S, LinkTerms, Session};
-pub use stored::{DeliveryMark, SessionMarks, SessionState, StoredDelivery, StoredUnderWay};
+pub use state::delivery::{Delivery, OutgoingAlias, OutgoingPublish};
+pub use state::memory::{Kept, QueueMemory, Weighed};
+pub use state::queue::{Filled, Offered, Queue, QueueLimits};
+pub use state::session::{EXPIRY_NEVER_S, LinkTerms, Session};
+pub use state::stored::{DeliveryMark, SessionMarks, SessionState, StoredDelivery, StoredUnderWay};

@@ -20,44 +20,31 @@
 mod atomic_file;
 mod config;
 mod directory;
-mod entry_cache;
 mod envelope;
 mod error;
-#[cfg(test)]
-mod failure_test;
-mod group;
 mod header;
 mod health;
-mod log_store;
+mod log;
 pub mod metrics;
-mod purge;
-mod queue;
 mod raft_types;
-mod record;
-mod recovery;
-#[cfg(test)]
-mod recovery_test;
 #[cfg(feature = "simulation")]
 mod runtime;
 #[cfg(feature = "simulation")]
 pub mod simulation;
-mod snapshot_file;
-mod snapshot_store;
+mod snapshots;
 mod store;
 #[cfg(test)]
 mod stored_test;
-mod witness;
-mod writer;
 
 pub use config::StoreConfig;
 pub use directory::DataDirectory;
 pub use error::{CorruptLog, DirectoryError, SnapshotError, StoreError};
 pub use header::{ClusterId, DirectoryId, Identity};
-pub use log_store::LogStore;
+pub use log::log_store::LogStore;
+pub use log::record::ENTRY_BYTES_MAX;
 pub use raft_types::{
     CommittedLeaderId, EmptyNode, Entry, EntryPayload, LeaderId, LogId, LogPayload, Membership, Snapshot, SnapshotMeta,
     StoredMembership, TypeConfig, Vote,
 };
-pub use record::ENTRY_BYTES_MAX;
-pub use snapshot_store::SnapshotStore;
+pub use snapshots::store::SnapshotStore;
 pub use store::{GROUPS_MAX, Store};

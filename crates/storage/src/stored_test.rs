@@ -6,12 +6,15 @@
 use crate::{
     envelope::{FRAME_BYTES, Place},
     header::{ClusterId, DirectoryId, Header, HeaderError, Identity},
+    log::{
+        record::{EntryDecoder, Extent, MARK_KEY, Mark, encode_entry, entry_key},
+        witness,
+    },
     raft_types::{
         CommittedLeaderId, EmptyNode, Entry, EntryPayload, LogId, LogPayload, Membership, SnapshotMeta,
         StoredMembership, Vote,
     },
-    record::{EntryDecoder, Extent, MARK_KEY, Mark, encode_entry, entry_key},
-    snapshot_file, witness,
+    snapshots::file,
 };
 use openraft::entry::RaftEntry as _;
 use rollcall_test_stored_bytes::{hex, stored};
@@ -160,23 +163,22 @@ fn a_snapshot_file_of_format_1_is_read_and_written_as_ever() {
     let last = log_id(2, 70_000);
     let meta =
         SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(log_id(1, 40)), joint()) };
-    let encode =
-        |meta: &SnapshotMeta| [snapshot_file::encode_head(GROUP, meta, CONTENT).unwrap(), CONTENT.to_vec()].concat();
+    let encode = |meta: &SnapshotMeta| [file::encode_head(GROUP, meta, CONTENT).unwrap(), CONTENT.to_vec()].concat();
     let decode = |file: &[u8]| {
-        let (meta, begin) = snapshot_file::decode(GROUP, file).unwrap();
+        let (meta, begin) = file::decode(GROUP, file).unwrap();
         assert_eq!(&file[begin..], CONTENT);
         meta
     };
     let first = SnapshotMeta { last_log_id: None, last_membership: StoredMembership::default() };
     let metas = [("a snapshot of a group", meta.clone()), ("a snapshot before the first entry", first)];
     hold("snapshot-file", &metas, encode, decode);
-    assert_eq!(snapshot_file::file_name(Some(last)), "snapshot-00000000000000070000-00000000000000000002");
+    assert_eq!(file::file_name(Some(last)), "snapshot-00000000000000070000-00000000000000000002");
 
     let mut file = encode(&meta);
     let length = file.len() - CONTENT.len();
     let place = Place { domain: "rollcall snapshot", at: &300_u32.to_be_bytes() };
     let sealed = newer(place, &file[8..length]);
     file[8..length].copy_from_slice(&sealed);
-    let refusal = snapshot_file::decode(GROUP, &file).unwrap_err();
+    let refusal = file::decode(GROUP, &file).unwrap_err();
     assert!(refusal.contains("format version 2 is newer"), "{refusal}");
 }

@@ -1,5 +1,5 @@
 //! A session on its way between nodes, as its state changes: what is known of later claims, what is copied, and which of the
-//! two places goes on with it. Who says what to whom is `handover.rs` and `handover_answers.rs`.
+//! two places goes on with it. Who says what to whom is `handover/fetch.rs` and `handover/serve.rs`.
 
 use super::{ClientSession, Given, Inner, Served};
 use rollcall_session::{Delivery, QueueLimits, Session, SessionMarks, SessionState};

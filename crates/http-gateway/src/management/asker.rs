@@ -2,10 +2,10 @@
 
 use super::{Call, path::Resource};
 use crate::{
-    authentication::{self, source_address},
     config::Dependencies,
     error_response::Problem,
     in_runtime::InRuntime,
+    request::authentication::{self, source_address},
 };
 use actix_http::Request;
 use rollcall_cluster::{ClusterOutcome, ClusterRefusal, Condition, Deed, ManagedChange};

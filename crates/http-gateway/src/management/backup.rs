@@ -3,11 +3,11 @@
 use super::{Call, asker::Asker};
 use crate::{
     body::Body,
+    data_plane::worker::{Worker, whole},
     error_response::Problem,
     in_runtime::InRuntime,
-    request_body,
+    request::body,
     response::{json, page},
-    worker::{Worker, whole},
 };
 use actix_http::{
     Method, Payload, Request, Response, StatusCode,
@@ -65,7 +65,7 @@ pub(super) async fn answer(
         return restore(&call, request).await.map(whole);
     }
     let headers_only = *request.method() == Method::HEAD;
-    request_body::ignore(request).await?;
+    body::ignore(request).await?;
     if headers_only {
         return Ok(whole(file(StatusCode::OK)));
     }

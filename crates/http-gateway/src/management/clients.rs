@@ -6,12 +6,14 @@ use super::{
 };
 use crate::{
     body::Body,
-    client_id_path::checked,
+    data_plane::worker::Worker,
     error_response::Problem,
-    event_access::StreamReader,
+    events::access::StreamReader,
     in_runtime::InRuntime,
-    parameters::{BadParameter, Parameters},
-    worker::Worker,
+    request::{
+        client_id_path::checked,
+        parameters::{BadParameter, Parameters},
+    },
 };
 use actix_http::{Request, Response};
 use bytes::Bytes;

@@ -3,41 +3,28 @@
 //! Reading takes role viewer. Nodes, clients and block rules are changed by operators, users, policies and tokens by admins; a
 //! user's own password by the user. What a call does is in the module of its resource.
 
+pub(crate) mod access;
 mod asker;
-mod audit;
-mod authenticators;
 mod backup;
-mod block_rules;
-mod certificate_authorities;
-mod certificates;
 mod clients;
 mod cluster;
 mod condition;
-mod explain;
-mod interests;
 mod log_level;
 mod members;
-mod message;
-mod messages;
+pub(crate) mod messaging;
 mod openapi;
 mod path;
-mod policies;
 mod problems;
 mod quota;
 mod refusals;
-mod retained;
 mod schemas;
-mod subscriptions;
-mod tokens;
-mod users;
-mod will;
 
 use crate::{
     body::Body,
     config::Dependencies,
+    data_plane::worker::{Worker, whole},
     error_response::Problem,
-    request_body,
-    worker::{Worker, whole},
+    request::body,
 };
 use actix_http::{Method, Request, Response};
 use asker::Asker;
@@ -57,7 +44,7 @@ pub(crate) async fn respond(worker: &Worker, request: &mut Request) -> Response<
         Ok(response) => response,
         Err(problem) => {
             // Read and forgotten where it is small, so that the refusal is read before the connection ends.
-            let _unread = request_body::ignore(request).await;
+            let _unread = body::ignore(request).await;
             whole(problem.response())
         }
     }
@@ -65,7 +52,7 @@ pub(crate) async fn respond(worker: &Worker, request: &mut Request) -> Response<
 
 async fn answer(worker: &Worker, request: &mut Request) -> Result<Response<Body>, Problem> {
     if let Some(description) = openapi::respond(request.method(), request.path()) {
-        request_body::ignore(request).await?;
+        body::ignore(request).await?;
         return Ok(whole(description));
     }
     let (route, resource) = Route::of(request.path())?;
@@ -79,7 +66,7 @@ async fn answer(worker: &Worker, request: &mut Request) -> Result<Response<Body>
         condition::none(request)?;
     }
     if resource == Resource::PresenceEvents {
-        request_body::ignore(request).await?;
+        body::ignore(request).await?;
         return clients::events(worker, request).await;
     }
     if resource == Resource::Backup {
@@ -105,22 +92,22 @@ impl Call<'_> {
                 _ => clients::get(call, &id).await,
             },
             Resource::Subscriptions(id) => match method {
-                Method::POST => subscriptions::add(call, request, &id).await,
-                _ => subscriptions::list(call, &id).await,
+                Method::POST => messaging::subscriptions::add(call, request, &id).await,
+                _ => messaging::subscriptions::list(call, &id).await,
             },
             Resource::Subscription(id, filter) => match method {
-                Method::PUT => subscriptions::put(call, request, &id, filter).await,
-                _ => subscriptions::delete(call, &id, filter).await,
+                Method::PUT => messaging::subscriptions::put(call, request, &id, filter).await,
+                _ => messaging::subscriptions::delete(call, &id, filter).await,
             },
-            Resource::Will(id) => will::get(call, &id).await,
-            Resource::Topics => interests::topics(call).await,
-            Resource::SharedGroups => interests::shared_groups(call).await,
-            Resource::RetainedMessages => retained::list(call).await,
+            Resource::Will(id) => messaging::will::get(call, &id).await,
+            Resource::Topics => messaging::interests::topics(call).await,
+            Resource::SharedGroups => messaging::interests::shared_groups(call).await,
+            Resource::RetainedMessages => messaging::retained::list(call).await,
             Resource::RetainedMessage(topic) => match method {
-                Method::DELETE => retained::delete(call, &topic).await,
-                _ => retained::get(call, &topic).await,
+                Method::DELETE => messaging::retained::delete(call, &topic).await,
+                _ => messaging::retained::get(call, &topic).await,
             },
-            Resource::Messages => messages::publish(call, request).await,
+            Resource::Messages => messaging::messages::publish(call, request).await,
             // Streams, which have no whole answer.
             Resource::PresenceEvents | Resource::Backup => Err(Problem::NO_SUCH_RESOURCE),
             Resource::Nodes => Ok(members::nodes(call)),
@@ -135,56 +122,56 @@ impl Call<'_> {
                 _ => members::drain(call, &name).await,
             },
             Resource::Node(name) => members::leave(call, &name).await,
-            Resource::Users => users::list(call),
+            Resource::Users => access::users::list(call),
             Resource::User(name) => match method {
-                Method::PUT => users::put(call, request, name).await,
-                Method::DELETE => users::delete(call, request, name).await,
-                _ => users::get(call, request, &name),
+                Method::PUT => access::users::put(call, request, name).await,
+                Method::DELETE => access::users::delete(call, request, name).await,
+                _ => access::users::get(call, request, &name),
             },
-            Resource::UserPassword(name) => users::set_password(call, request, name).await,
-            Resource::Policies => policies::list(call),
+            Resource::UserPassword(name) => access::users::set_password(call, request, name).await,
+            Resource::Policies => access::policies::list(call),
             Resource::Policy(name) => match method {
-                Method::PUT => policies::put(call, request, name).await,
-                Method::DELETE => policies::delete(call, request, name).await,
-                _ => policies::get(call, request, &name),
+                Method::PUT => access::policies::put(call, request, name).await,
+                Method::DELETE => access::policies::delete(call, request, name).await,
+                _ => access::policies::get(call, request, &name),
             },
-            Resource::PolicyPlace(name) => policies::move_to(call, request, name).await,
-            Resource::Explain => explain::explain(call, request).await,
-            Resource::BlockRules => block_rules::list(call),
+            Resource::PolicyPlace(name) => access::policies::move_to(call, request, name).await,
+            Resource::Explain => access::explain::explain(call, request).await,
+            Resource::BlockRules => access::block_rules::list(call),
             Resource::BlockRule(name) => match method {
-                Method::PUT => block_rules::put(call, request, name).await,
-                Method::DELETE => block_rules::delete(call, request, name).await,
-                _ => block_rules::get(call, request, &name),
+                Method::PUT => access::block_rules::put(call, request, name).await,
+                Method::DELETE => access::block_rules::delete(call, request, name).await,
+                _ => access::block_rules::get(call, request, &name),
             },
             Resource::Tokens => match method {
-                Method::POST => tokens::issue(call, request).await,
-                _ => tokens::list(call),
+                Method::POST => access::tokens::issue(call, request).await,
+                _ => access::tokens::list(call),
             },
             Resource::Token(id) => match method {
-                Method::DELETE => tokens::delete(call, request, id).await,
-                _ => tokens::get(call, request, &id),
+                Method::DELETE => access::tokens::delete(call, request, id).await,
+                _ => access::tokens::get(call, request, &id),
             },
             Resource::Authorities => match method {
-                Method::POST => certificate_authorities::register(call, request).await,
-                _ => certificate_authorities::list(call),
+                Method::POST => access::certificate_authorities::register(call, request).await,
+                _ => access::certificate_authorities::list(call),
             },
             Resource::Authority(id) => match method {
-                Method::PUT => certificate_authorities::set_state(call, request, id).await,
-                Method::DELETE => certificate_authorities::delete(call, request, id).await,
-                _ => certificate_authorities::get(call, request, &id),
+                Method::PUT => access::certificate_authorities::set_state(call, request, id).await,
+                Method::DELETE => access::certificate_authorities::delete(call, request, id).await,
+                _ => access::certificate_authorities::get(call, request, &id),
             },
             Resource::Certificates => match method {
-                Method::POST => certificates::register(call, request).await,
-                _ => certificates::list(call),
+                Method::POST => access::certificates::register(call, request).await,
+                _ => access::certificates::list(call),
             },
             Resource::Certificate(id) => match method {
-                Method::PUT => certificates::set_state(call, request, id).await,
-                Method::DELETE => certificates::delete(call, request, id).await,
-                _ => certificates::get(call, request, &id),
+                Method::PUT => access::certificates::set_state(call, request, id).await,
+                Method::DELETE => access::certificates::delete(call, request, id).await,
+                _ => access::certificates::get(call, request, &id),
             },
-            Resource::Audit => audit::list(call),
+            Resource::Audit => access::audit::list(call),
             Resource::Refusals => refusals::list(call).await,
-            Resource::Authenticators => Ok(authenticators::list(call)),
+            Resource::Authenticators => Ok(access::authenticators::list(call)),
         }
     }
 }
@@ -221,6 +208,6 @@ impl Call<'_> {
 
 /// Reads the body as JSON; `sentence` says what this call takes.
 async fn body<T: DeserializeOwned>(request: &mut Request, sentence: &'static str) -> Result<T, Problem> {
-    let bytes = request_body::read(request, BODY_BYTES_MAX, Problem::CHANGE_TOO_LARGE).await?;
-    serde_json::from_slice(request_body::json(&bytes)).map_err(|_| Problem::bad_json(sentence))
+    let bytes = body::read(request, BODY_BYTES_MAX, Problem::CHANGE_TOO_LARGE).await?;
+    serde_json::from_slice(body::json(&bytes)).map_err(|_| Problem::bad_json(sentence))
 }

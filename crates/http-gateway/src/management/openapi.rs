@@ -1,9 +1,14 @@
 //! The description of the management API (OpenAPI 3.1), made from the code, and the page that shows it.
 
 use super::{
-    audit, authenticators, backup, block_rules, certificate_authorities, certificates, clients, cluster, explain,
-    interests, log_level, members, messages, path::ROUTES, policies, quota, refusals, retained, schemas::ProblemShape,
-    subscriptions, tokens, users, will,
+    access::{
+        audit, authenticators, block_rules, certificate_authorities, certificates, explain, policies, tokens, users,
+    },
+    backup, clients, cluster, log_level, members,
+    messaging::{interests, messages, retained, subscriptions, will},
+    path::ROUTES,
+    quota, refusals,
+    schemas::ProblemShape,
 };
 use crate::{
     error_response::{Problem, READ_METHODS},

@@ -2,8 +2,8 @@
 
 use super::PREFIX;
 use crate::{
-    client_id_path::percent_decoded,
     error_response::{MEMBER_METHODS, Problem, READ_METHODS},
+    request::client_id_path::percent_decoded,
 };
 use actix_http::Method;
 use rollcall_contracts::Role;

@@ -1,7 +1,7 @@
 //! Who was not let in lately, and why.
 
 use super::Call;
-use crate::{error_response::Problem, in_runtime::InRuntime, parameters::Parameters, response::json};
+use crate::{error_response::Problem, in_runtime::InRuntime, request::parameters::Parameters, response::json};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_contracts::{REFUSALS_KEPT, Refusal};

@@ -1,27 +1,15 @@
 //! The gateway against fakes, spoken to over real sockets.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod access;
-mod admin;
-mod backups;
 mod batch;
-mod certificates;
 mod client_certificates;
 mod client_ids;
 mod clients;
 mod connections;
-mod console;
 mod events;
-mod fake_access;
-mod fake_feeds;
-mod fake_messages;
-mod fake_node;
-mod fake_presence;
 mod fakes;
 mod https;
 mod keep_alive;
-mod managed_clients;
-mod managed_messages;
 mod management;
 mod presence;
 mod publish;

@@ -133,7 +133,12 @@ fn a_feed_out_of_step_with_the_log_is_noticed() {
     let untold = |state: &mut PartitionState| {
         let (records, mut endings) = state.endings();
         let record = records.get_mut("a").unwrap();
-        endings.end(&ClientId::new("a").unwrap(), record, DisconnectReason::Normal, crate::ending::Successor::None);
+        endings.end(
+            &ClientId::new("a").unwrap(),
+            record,
+            DisconnectReason::Normal,
+            crate::transitions::ending::Successor::None,
+        );
         state.timeline.feed.entries.pop_back();
         state.timeline.feed.last = state.timeline.feed.entries.back().map(|entry| entry.position);
     };
@@ -173,7 +178,12 @@ fn a_step_back_is_noticed() {
     let revived = |before: &mut PartitionState| {
         let (records, mut endings) = before.endings();
         let record = records.get_mut("a").unwrap();
-        endings.end(&ClientId::new("a").unwrap(), record, DisconnectReason::Normal, crate::ending::Successor::None);
+        endings.end(
+            &ClientId::new("a").unwrap(),
+            record,
+            DisconnectReason::Normal,
+            crate::transitions::ending::Successor::None,
+        );
     };
     assert_eq!(back(revived), "epochs_only_grow");
 }

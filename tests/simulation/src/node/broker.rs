@@ -1,5 +1,5 @@
-//! The way of a CONNECT on its node, and the life of its connection (`crates/broker/src/connect.rs`,
-//! `crates/mqtt-listener/src/connection.rs`).
+//! The way of a CONNECT on its node, and the life of its connection (`crates/broker/src/connect/mod.rs`,
+//! `crates/mqtt-listener/src/connection/mod.rs`).
 
 use super::{
     Process,

@@ -1,4 +1,4 @@
-//! Changes of the cluster state, from any node (`crates/raft/src/cluster_client.rs`).
+//! Changes of the cluster state, from any node (`crates/raft/src/writes/cluster_client.rs`).
 
 use super::{Process, RETRY_PAUSE_MS};
 use rollcall_cluster::{ClusterChange, ClusterCommand, ClusterOutcome};

@@ -1,5 +1,5 @@
-//! One connection that holds a claim, the gate, and what client and node send each other (`crates/broker/src/connection.rs`,
-//! `crates/broker/src/held_claim.rs`).
+//! One connection that holds a claim, the gate, and what client and node send each other (`crates/broker/src/connect/connection.rs`,
+//! `crates/broker/src/connect/held_claim.rs`).
 
 use super::Process;
 use rollcall_session::Order;

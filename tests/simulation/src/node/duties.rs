@@ -1,4 +1,4 @@
-//! What the cluster group's leader does: answer heartbeats, retire incarnations (`crates/controller/src/duties.rs`).
+//! What the cluster group's leader does: answer heartbeats, retire incarnations (`crates/controller/src/lease_manager.rs`).
 
 use super::Process;
 use crate::{broken::Broken, node::points::Point, world::World};

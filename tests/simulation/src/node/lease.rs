@@ -1,4 +1,4 @@
-//! The gate, and the node's side of its lease (`crates/controller/src/gate.rs`, `crates/controller/src/keep.rs`).
+//! The gate, and the node's side of its lease (`crates/controller/src/gate.rs`, `crates/controller/src/lease_renewal.rs`).
 
 use super::Process;
 use crate::{broken::Broken, node::duties::Beat};

@@ -186,13 +186,13 @@ impl Process {
         self.world.partition_of(client_id)
     }
 
-    /// The leader that this node knows of the cluster group (`crates/raft/src/groups.rs`).
+    /// The leader that this node knows of the cluster group (`crates/raft/src/groups/mod.rs`).
     fn whom_to_ask_of_the_cluster(&self) -> Option<NodeId> {
         let others = || self.world.nodes().into_iter().filter(|node| *node != self.me).collect();
         self.world.cluster.known_leader(self.me).or_else(|| self.one_of(others()))
     }
 
-    /// Whom to ask first about a partition (`crates/raft/src/groups.rs`).
+    /// Whom to ask first about a partition (`crates/raft/src/groups/mod.rs`).
     fn whom_to_ask(&self, partition: PartitionId) -> Option<NodeId> {
         if self.hosted.contains_key(&partition) {
             return self.world.partition(partition).known_leader(self.me);

@@ -1,5 +1,5 @@
 //! The operations of one incarnation on one partition: numbered, sent in batches, repeated under their numbers until their
-//! outcome is known (`crates/raft/src/operations.rs`, `crates/raft/src/presence_client.rs`).
+//! outcome is known (`crates/raft/src/writes/operations.rs`, `crates/raft/src/writes/presence_client.rs`).
 
 use super::{Process, RETRY_PAUSE_MS, proposer::Proposed};
 use crate::broken::Broken;

@@ -1,4 +1,4 @@
-//! Read points of the groups that this node leads (`crates/raft/src/read_point.rs`, `crates/raft/src/term_check.rs`).
+//! Read points of the groups that this node leads (`crates/raft/src/reads/read_point.rs`, `crates/raft/src/reads/term_check.rs`).
 
 use super::Process;
 use crate::{broken::Broken, replica::Position};

@@ -1,5 +1,5 @@
 //! A partition's leader: merges what waits into log entries, and proposes its own housekeeping
-//! (`crates/raft/src/proposer.rs`, `crates/raft/src/housekeeping.rs`).
+//! (`crates/raft/src/writes/proposer.rs`, `crates/raft/src/groups/housekeeping.rs`).
 
 use super::Process;
 use crate::broken::Broken;

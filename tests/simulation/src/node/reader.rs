@@ -1,4 +1,4 @@
-//! Status questions, the asking side (`crates/raft/src/reader.rs`): whoever waits for the same leader shares one request,
+//! Status questions, the asking side (`crates/raft/src/reads/reader.rs`): whoever waits for the same leader shares one request,
 //! and a question that comes while one is under way joins the next.
 
 use super::{Process, RETRY_PAUSE_MS, points::Point};
@@ -163,7 +163,7 @@ impl Process {
         });
     }
 
-    /// Whether the owners of claims that others have ended have heard of it (`crates/raft/src/displaced.rs`).
+    /// Whether the owners of claims that others have ended have heard of it (`crates/raft/src/reads/displaced.rs`).
     async fn have_ended(self: &Rc<Self>, client_id: &ClientId, displaced: Vec<EndedByOther>) -> bool {
         if self.world.is_broken(Broken::DisplacedNotAsked) {
             return true;

@@ -1,5 +1,5 @@
-//! One slot per client id: the connection that holds its claim, and who waits to connect (`crates/broker/src/registry.rs`,
-//! `crates/broker/src/turn.rs`).
+//! One slot per client id: the connection that holds its claim, and who waits to connect (`crates/broker/src/connect/registry.rs`,
+//! `crates/broker/src/connect/registry.rs`).
 
 use super::{Process, connection::Connection};
 use rollcall_session::Order;

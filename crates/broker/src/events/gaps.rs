@@ -1,0 +1,52 @@
+//! Who missed events is told so, on `$events/gap`: all subscribers here when a feed kept no more what they were to get, and
+//! one alone when its own queue had no room.
+//!
+//! Members of shared subscriptions are not told: who would have got what is missing, nobody knows. What does not belong here:
+//! why a queue has no room, and how feeds are read.
+
+use crate::{Broker, client_session::ClientSession, events::event, publish::backpressure::Slow, subscriptions::Wanted};
+use parking_lot::Mutex;
+use rollcall_contracts::{EventsGap, MissingEvents, NodeDelivery};
+use rollcall_session::Delivery;
+use std::{collections::BTreeSet, sync::Arc};
+
+/// Numbers of the sessions that missed events since they were last told so.
+#[derive(Debug, Default)]
+pub(crate) struct EventGaps(Mutex<BTreeSet<u64>>);
+
+impl Broker {
+    /// This part of a feed was not told to anybody here. Never waits.
+    pub fn events_missing(&self, missing: MissingEvents) {
+        let message = Arc::new(event(EventsGap::TOPIC, self.events_gap(Some(missing))));
+        self.deliver(&message, None, &NodeDelivery::plain(), &mut Slow::default());
+    }
+
+    fn events_gap(&self, missing: Option<MissingEvents>) -> String {
+        EventsGap { node: &self.config.node_name, missing }.to_json()
+    }
+
+    /// A message found no place in the queue of a session, or took that of others: was it an event?
+    pub(crate) fn note_missed(&self, session: &ClientSession, is_event: bool) {
+        // A client that is away knows that it was.
+        if is_event && session.is_held() {
+            self.event_gaps.0.lock().insert(session.number);
+        }
+    }
+
+    /// Tells those who missed events. Who still has no room is told next time.
+    pub(crate) fn tell_missed(&self) {
+        let missed = std::mem::take(&mut *self.event_gaps.0.lock());
+        if missed.is_empty() {
+            return;
+        }
+        let message = Arc::new(event(EventsGap::TOPIC, self.events_gap(None)));
+        let now = self.lease.now();
+        let (wanted, _) = self.subscriptions.wanted(&message, None, &NodeDelivery::plain());
+        for Wanted { session, qos, subscription_ids, .. } in wanted {
+            if missed.contains(&session.number) {
+                let delivery = Delivery { subscription_ids, ..Delivery::new(message.clone(), qos, now) };
+                self.queue(&session, delivery, now, &mut Slow::default());
+            }
+        }
+    }
+}

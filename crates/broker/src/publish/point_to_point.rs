@@ -1,0 +1,122 @@
+//! `{first}/p2p/{client id}`: a message that one client gets wherever it is, with no subscription. Its owner is looked up in
+//! the presence store, and the message goes straight to that node. Whoever is subscribed to the topic gets it as any other.
+
+use crate::{Broker, Connection, metrics::DropReason, publish::backpressure::Slow};
+use rollcall_contracts::{CallError, OwnerLinks};
+use rollcall_session::{Delivery, PublishVerdict};
+use rollcall_types::{ClientId, Epoch, Message};
+use std::sync::Arc;
+
+/// The level that marks such a topic.
+const MARK: &str = "p2p";
+
+/// So many messages of other nodes a connection knows again, should they be sent once more because the answer was lost.
+const NUMBERS_KEPT: usize = 64;
+
+/// The client that a topic names, if it is one for a single client. The client id is everything behind the mark, slashes
+/// included.
+pub(crate) fn target(topic: &str) -> Option<&str> {
+    let (first, rest) = topic.split_once('/')?;
+    let (mark, client) = rest.split_once('/')?;
+    (mark == MARK && !first.is_empty() && !first.starts_with('$') && !client.is_empty()).then_some(client)
+}
+
+impl Broker {
+    /// The way to the owners on other nodes exists from now on.
+    pub fn set_owner_links(&self, owners: Arc<dyn OwnerLinks>) {
+        let _ = self.owners.set(owners);
+    }
+
+    /// Sends the message to the client's connection. A client that is not online, or goes at this moment, gets nothing.
+    /// One on this node that is pressed is noted.
+    pub(crate) async fn send_to_client(&self, client: &str, message: &Arc<Message>, slow: &mut Slow) -> PublishVerdict {
+        let Ok(client_id) = ClientId::new(client) else { return self.no_receiver() };
+        let Ok(status) = self.store.status(client_id.clone()).await else { return self.unreachable() };
+        let (true, Some(epoch)) = (status.online, status.epoch) else { return self.no_receiver() };
+        let here = self.connection_of_epoch(&client_id, epoch);
+        if here.is_some_and(|connection| self.queue_to(&connection, message, slow)) {
+            return PublishVerdict::Accepted { matched: true };
+        }
+        let (Some(node), Some(owners)) = (status.node, self.owners.get()) else { return self.no_receiver() };
+        match owners.deliver_to_owner(&node, &client_id, epoch, message.clone()).await {
+            Ok(true) => PublishVerdict::Accepted { matched: true },
+            Ok(false) => self.no_receiver(),
+            Err(error) => {
+                tracing::debug!(node = %node.0, %error, "a message for one client did not reach its node");
+                if !matches!(error, CallError::Unknown(_)) {
+                    return self.unreachable();
+                }
+                match self.store.status(client_id).await {
+                    // The connection that it was for went at this moment.
+                    Ok(now) if (now.online, now.epoch) != (true, Some(epoch)) => self.no_receiver(),
+                    Ok(_) | Err(_) => self.in_doubt(),
+                }
+            }
+        }
+    }
+
+    /// Gives the message to the connection of that epoch, if it is here. True when it took it, which it does once for each
+    /// number.
+    pub fn deliver_to_client(
+        &self,
+        client_id: &ClientId,
+        epoch: Epoch,
+        message: &Arc<Message>,
+        number: Option<u64>,
+    ) -> bool {
+        let Some(connection) = self.connection_of_epoch(client_id, epoch) else { return false };
+        let take = || self.queue_to(&connection, message, &mut Slow::default());
+        let Some(number) = number else { return take() };
+        // Locked until it is done: the same may come again meanwhile.
+        let mut taken = connection.taken_by_number.lock();
+        let taken = taken.get_or_insert_default();
+        if taken.contains(&number) {
+            return true;
+        }
+        let is_taken = take();
+        if is_taken {
+            taken.truncate(NUMBERS_KEPT - 1);
+            taken.push_front(number);
+        }
+        is_taken
+    }
+
+    fn connection_of_epoch(&self, client_id: &ClientId, epoch: Epoch) -> Option<Arc<Connection>> {
+        self.registry.connection_of(client_id).filter(|connection| connection.epoch == epoch)
+    }
+
+    fn queue_to(&self, connection: &Connection, message: &Arc<Message>, slow: &mut Slow) -> bool {
+        let now = self.lease.now();
+        self.queue(&connection.session, Delivery::new(message.clone(), message.qos, now), now, slow)
+    }
+
+    fn no_receiver(&self) -> PublishVerdict {
+        self.metrics.dropped(DropReason::NoReceiver);
+        PublishVerdict::NoReceiver
+    }
+
+    fn unreachable(&self) -> PublishVerdict {
+        self.metrics.dropped(DropReason::NoReceiver);
+        PublishVerdict::Unavailable { may_have_happened: false }
+    }
+
+    /// The client may have it.
+    fn in_doubt(&self) -> PublishVerdict {
+        self.metrics.dropped(DropReason::NoReceiver);
+        PublishVerdict::Failed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_topics_of_the_form_first_p2p_client_name_a_client() {
+        assert_eq!(target("a/p2p/client"), Some("client"));
+        assert_eq!(target("a/p2p/c/with/slashes"), Some("c/with/slashes"));
+        for other in ["a/p2p", "a/p2p/", "/p2p/c", "p2p/c", "a/b/p2p/c", "a/P2P/c", "$x/p2p/c", "a"] {
+            assert_eq!(target(other), None, "{other}");
+        }
+    }
+}

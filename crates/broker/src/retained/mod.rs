@@ -1,0 +1,145 @@
+//! Retained messages: kept in the cluster's store when a client publishes with RETAIN, and sent to whoever subscribes.
+//!
+//! A new subscription leaves a wish in a bounded queue, and live messages wait behind what it is to get, for a moment
+//! (`held_back.rs`). Who serves it is `delivery.rs`.
+
+pub(crate) mod delivery;
+pub(crate) mod held_back;
+
+use crate::{
+    Broker, Connection,
+    metrics::DropReason,
+    publish::{backpressure::Slow, redispatch::not_here},
+    retained::delivery::{Asked, RetainedRequest},
+};
+use parking_lot::Mutex;
+use rollcall_contracts::{NodeDelivery, RetainError, RetainedStore, Unserved};
+use rollcall_routing::hash_of_client;
+use rollcall_session::{PublishVerdict, RequestedSubscription};
+use rollcall_types::{ClientId, Message};
+use std::{
+    collections::BTreeSet,
+    num::NonZeroU32,
+    sync::{Arc, OnceLock},
+};
+use tokio::sync::{Semaphore, mpsc};
+
+/// Most subscriptions that wait for their retained messages; beyond it they are counted and get none.
+const WISHES_MAX: usize = 262_144;
+
+/// The store, once there is one, and who waits for it.
+pub(crate) struct Retained {
+    pub(crate) store: OnceLock<Arc<dyn RetainedStore>>,
+    /// One for each subscription that waits.
+    seats: Arc<Semaphore>,
+    asked: mpsc::Sender<Asked>,
+    pub(crate) waiting: Mutex<Option<mpsc::Receiver<Asked>>>,
+}
+
+impl Default for Retained {
+    fn default() -> Self {
+        let (asked, waiting) = mpsc::channel(WISHES_MAX);
+        let seats = Arc::new(Semaphore::new(WISHES_MAX));
+        Retained { store: OnceLock::new(), seats, asked, waiting: Mutex::new(Some(waiting)) }
+    }
+}
+
+impl Broker {
+    /// The store of retained messages is there from now on. Without one, nothing is retained.
+    pub fn set_retained(&self, store: Arc<dyn RetainedStore>) {
+        let _ = self.retained.store.set(store);
+    }
+
+    /// Keeps the message, or says why the publish must be refused.
+    pub(crate) async fn retain(&self, message: &Arc<Message>) -> Result<(), PublishVerdict> {
+        let Some(store) = self.retained.store.get() else { return Ok(()) };
+        store.keep(message.clone()).await.map_err(|error| {
+            let (reason, verdict) = refusal(error);
+            self.metrics.dropped(reason);
+            verdict
+        })
+    }
+
+    /// Keeps the message of a publish that nobody acknowledges.
+    pub(crate) fn retain_soon(&self, message: &Arc<Message>) {
+        if let Some(store) = self.retained.store.get()
+            && let Err(error) = store.keep_soon(message.clone())
+        {
+            self.metrics.dropped(refusal(error).0);
+        }
+    }
+
+    /// These subscriptions are to get what is retained.
+    pub fn send_retained(
+        &self,
+        connection: &Arc<Connection>,
+        subscription_id: Option<NonZeroU32>,
+        filters: Vec<RequestedSubscription>,
+    ) {
+        for RequestedSubscription { filter, qos, .. } in filters {
+            self.send_system_topics(connection, &filter, subscription_id);
+            if self.retained.store.get().is_none() {
+                continue;
+            }
+            self.hold_back(connection);
+            let seat = self.retained.seats.clone().try_acquire_owned().ok();
+            let wish = seat.map(|seat| RetainedRequest::new(connection.clone(), seat, filter, qos, subscription_id));
+            if wish.is_none_or(|wish| self.retained.asked.try_send(Asked::RetainedRequest(Box::new(wish))).is_err()) {
+                self.metrics.dropped(DropReason::RetainedUnavailable);
+                self.let_go(connection);
+            }
+        }
+    }
+
+    /// From here to [`Broker::let_go`] live messages of the connection's session wait: a subscription is being made, and
+    /// what is retained comes first. They do not wait longer than a moment, whatever becomes of the subscription.
+    pub fn hold_back(&self, connection: &Arc<Connection>) {
+        if connection.session.hold_back() && self.retained.asked.try_send(Asked::HeldBack(connection.clone())).is_err()
+        {
+            // Nobody would end it in time.
+            self.let_go(connection);
+        }
+    }
+
+    /// See [`Broker::hold_back`].
+    pub fn let_go(&self, connection: &Connection) {
+        for _ in 0..connection.session.let_go(self.queue_limits(), self.lease.now()) {
+            self.metrics.dropped(DropReason::QueueFull);
+        }
+    }
+
+    /// A will is due: it goes to the plain subscribers of this node. `for_all`: this node is the one that keeps it, if it
+    /// is to be retained, and that finds members of shared subscriptions for it.
+    pub fn will_due(&self, client_id: &ClientId, message: &Arc<Message>, for_all: bool) {
+        let client_hash = hash_of_client(client_id.as_str());
+        // Every node tells it by itself, and a client has one will at a time.
+        let id = client_hash.max(1);
+        if !for_all {
+            self.deliver(message, None, &NodeDelivery { id, ..NodeDelivery::plain() }, &mut Slow::default());
+            return;
+        }
+        if message.retain {
+            self.retain_soon(message);
+        }
+        let spread = self.peers.spread(&message.topic, client_hash).of_message(id);
+        let unserved = self.deliver(message, None, &spread.here, &mut Slow::default()).unserved;
+        for group in unserved {
+            self.adopt(message, not_here(group, client_hash));
+        }
+        for group in spread.peers.into_iter().flat_map(|(_, part)| part.groups) {
+            self.adopt(message, Unserved { group, tried: BTreeSet::new(), client_hash });
+        }
+    }
+}
+
+fn refusal(error: RetainError) -> (DropReason, PublishVerdict) {
+    match error {
+        RetainError::LimitReached | RetainError::TooLarge => (DropReason::RetainedLimit, PublishVerdict::RetainedLimit),
+        RetainError::Busy => {
+            (DropReason::RetainedUnavailable, PublishVerdict::Unavailable { may_have_happened: false })
+        }
+        RetainError::Unavailable | RetainError::NotServing => {
+            (DropReason::RetainedUnavailable, PublishVerdict::Unavailable { may_have_happened: true })
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Events as the outside reads them.
+
+pub(crate) mod certificate;
+pub(crate) mod client;
+pub(crate) mod gap;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
+mod page_test;
+pub(crate) mod progress;
+pub(crate) mod session;

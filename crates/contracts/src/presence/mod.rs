@@ -1,0 +1,5 @@
+//! The replicated presence store.
+
+pub(crate) mod feeds;
+pub(crate) mod queries;
+pub(crate) mod store;

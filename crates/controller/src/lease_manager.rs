@@ -1,0 +1,386 @@
+//! What this node does while it leads the cluster group: answer heartbeats and retire incarnations. Membership and
+//! placement are walked beside it ([`crate::placement_reconciler`]).
+
+use crate::{metrics::RETIRED, placement_reconciler::PlacementReconciler};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use rollcall_cluster::{ClusterChange, LeaseTable, LeaseTerms, LivenessChange, Process, Received, Reception, Silent};
+use rollcall_contracts::{CapacityLimit, InstanceRate, OfCapacities, OfRates};
+use rollcall_proto::{
+    HeartbeatReply, HeartbeatRequest, LevelGrant, QuotaGrant, QuotaPart, QuotaUse, RateGrant, SilentNode,
+    heartbeat_reply,
+};
+use rollcall_quota::{Grant, GrantTable, Use, shares_exceed_limit};
+use rollcall_raft::{Ask, PointAnswer, Replication, boot_time, payload::LIVENESS_FORMAT_VERSION};
+use rollcall_types::{BootTime, GroupId, Incarnation, NodeId, Owner};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio_util::sync::CancellationToken;
+
+/// Promises that this node saw broken, by invariant; the groups count theirs under the same name.
+const VIOLATIONS: &str = "rollcall_invariant_violations_total";
+const GRANTED: &str = "rollcall_quota_granted_per_second";
+const GRANTED_AT_A_TIME: &str = "rollcall_quota_granted_at_a_time";
+/// How long the quorum round behind a heartbeat may take.
+const QUORUM_ROUND: Duration = Duration::from_millis(500);
+/// Longest wait for a retirement to be committed before it is proposed again.
+const RETIRE_WITHIN: Duration = Duration::from_millis(1000);
+
+/// The leader's duties on this node.
+pub struct LeaseManager {
+    replication: Arc<Replication>,
+    table: Mutex<Leading>,
+    /// As this node's file says: what counts until the cluster says something else.
+    configured: LeaseTerms,
+    /// The instance's limits, in units a second; 0: no limit.
+    limits: OfRates<u32>,
+    /// Whether the grants were ever seen to exceed them.
+    exceeded: AtomicBool,
+}
+
+struct Leading {
+    term: u64,
+    table: LeaseTable,
+    grants: OfRates<GrantTable>,
+    level_grants: OfCapacities<GrantTable>,
+    /// What each node has of each level, with a limit or without.
+    levels: OfCapacities<BTreeMap<NodeId, QuotaPart>>,
+    began: BootTime,
+}
+
+impl LeaseManager {
+    /// Duties of a node that is configured with leases of this length, with so many units a second of each rate, and
+    /// so many of each level at a time, for the whole instance; 0: no limit.
+    #[must_use]
+    pub fn new(
+        replication: Arc<Replication>,
+        configured: LeaseTerms,
+        limits: OfRates<u32>,
+        levels: OfCapacities<u32>,
+    ) -> Self {
+        metrics::describe_gauge!(GRANTED, metrics::Unit::Count, "units a second that all nodes may use, by the leader");
+        metrics::describe_gauge!(
+            GRANTED_AT_A_TIME,
+            metrics::Unit::Count,
+            "connections and subscriptions that all nodes may have, by the leader"
+        );
+        metrics::counter!(VIOLATIONS, "invariant" => "quota_is_never_exceeded").increment(0);
+        let (table, grants) = (LeaseTable::default(), limits.map(GrantTable::new));
+        let level_grants = levels.map(GrantTable::new);
+        let leading =
+            Leading { term: 0, table, grants, level_grants, levels: OfCapacities::default(), began: BootTime(0) };
+        LeaseManager { replication, table: Mutex::new(leading), configured, limits, exceeded: AtomicBool::new(false) }
+    }
+
+    /// The invariant that was seen not to hold while this node led, if there was one.
+    #[must_use]
+    pub fn failure(&self) -> Option<&'static str> {
+        self.exceeded.load(Ordering::Relaxed).then_some("the invariant quota_is_never_exceeded is violated")
+    }
+
+    /// Answers a heartbeat: acknowledged only after a quorum round that began after its receipt, so that a deposed
+    /// leader never prolongs a lease.
+    pub async fn answer(&self, from: NodeId, request: &HeartbeatRequest) -> HeartbeatReply {
+        let received_at = boot_time();
+        let nothing = HeartbeatReply::default();
+        let owner = Owner { node: NodeId(request.node), incarnation: Incarnation(request.incarnation) };
+        if owner.node != from {
+            return nothing;
+        }
+        let ask = Ask { group: GroupId::CLUSTER, saved_term: Some(request.saved_term) };
+        let answers = self.replication.points().answer(from, &[ask], QUORUM_ROUND).await;
+        let (term, index) = match answers.first() {
+            Some(PointAnswer::Point { term, index }) => (*term, *index),
+            Some(PointAnswer::Elsewhere(leader)) => return reply(heartbeat_reply::Answer::LeaderHint(leader.0)),
+            _ => return nothing,
+        };
+        let mut watch = self.replication.groups().cluster().replica().watch();
+        let reached = tokio::time::timeout(QUORUM_ROUND, watch.wait_for(|p| p.index >= index));
+        if !matches!(reached.await, Ok(Ok(_))) {
+            return nothing;
+        }
+        let process = Process { number: request.process, place: request.place, starts: request.starts };
+        let received = Received {
+            owner,
+            at: received_at,
+            wanted_ms: request.lease_ms,
+            process: (process.number > 0).then_some(process),
+        };
+        match self.receive(term, received, request) {
+            Handled::Answered(reply) => *reply,
+            Handled::Silent(number) => {
+                let heard = ClusterChange::Liveness(Box::new(LivenessChange::Heard { owner, number }));
+                tracing::info!(node = %owner.node, "heard again");
+                match self.replication.cluster().change_in_term(heard, term, QUORUM_ROUND).await {
+                    Ok(_) => match self.receive(term, received, request) {
+                        Handled::Answered(reply) => *reply,
+                        Handled::Silent(_) => nothing,
+                    },
+                    Err(_) => nothing,
+                }
+            }
+        }
+    }
+
+    /// With the state that the quorum round confirmed, or a later one.
+    fn receive(&self, term: u64, received: Received, request: &HeartbeatRequest) -> Handled {
+        let Received { owner, .. } = received;
+        let groups = self.replication.groups();
+        // Before the locks: it looks at the replica by itself.
+        let read_by_all = self.replication.cluster().read_by_all();
+        let applied = groups.cluster().replica().read();
+        let mut leading = self.table.lock();
+        // An answer of an earlier term is late: it must not reset what the present term knows.
+        if !leading.lead(term) {
+            return Handled::Answered(Box::default());
+        }
+        let now = boot_time();
+        for said in &request.silent {
+            let since = BootTime(now.0.saturating_sub(said.silent_ms.into()));
+            let silent = Silent { incarnation: Incarnation(said.incarnation), number: said.number, since };
+            leading.table.told(NodeId(said.node), silent);
+        }
+        let reception = leading.table.heartbeat(received, &applied.state);
+        let unheard = match LeaseTerms::new(applied.state.granted_lease_ms()) {
+            Ok(terms) => leading.table.unheard(now, terms, &groups.living().signs()),
+            Err(_) => Vec::new(),
+        };
+        let told = HeartbeatReply {
+            lease_ms: applied.state.granted_lease_ms(),
+            unheard: unheard.into_iter().map(|(owner, ms)| silent_node(owner, 0, ms)).collect(),
+            ..HeartbeatReply::default()
+        };
+        drop(applied);
+        let answered = match reception {
+            Reception::Silent(number) => return Handled::Silent(number),
+            Reception::Refused => told,
+            Reception::Retired => {
+                let sentence = format!("{owner} is over; the node must register anew");
+                HeartbeatReply { answer: Some(heartbeat_reply::Answer::Retired(sentence)), ..told }
+            }
+            Reception::Acknowledged(_) => {
+                self.replication.cluster().member_reads(owner, request.reads);
+                // An answer without a grant would say that there is no limit.
+                let granted = self.grant(&mut leading, owner.node, request);
+                match granted.zip(level_grants(&mut leading, owner.node, request)) {
+                    Some(((grant, rates), level_grants)) => HeartbeatReply {
+                        answer: Some(heartbeat_reply::Answer::Acknowledged(true)),
+                        grant,
+                        rates,
+                        level_grants,
+                        read_by_all: read_by_all.into(),
+                        ..told
+                    },
+                    None => told,
+                }
+            }
+        };
+        Handled::Answered(Box::new(answered))
+    }
+
+    /// What the node may use of each rate from now on; `None` for a heartbeat that a newer one has overtaken.
+    fn grant(
+        &self,
+        leading: &mut Leading,
+        node: NodeId,
+        request: &HeartbeatRequest,
+    ) -> Option<(Option<QuotaGrant>, Vec<RateGrant>)> {
+        let incarnation = Incarnation(request.incarnation);
+        let [messages, packets @ ..] = &mut leading.grants;
+        let granted = |grants: &mut GrantTable, said: QuotaUse| {
+            let said = Use { in_use: said.in_use, demand: said.demand, held: 0 };
+            grants.heartbeat(node, incarnation, request.sequence, said)
+        };
+        let grant = match request.quota.filter(|_| messages.limit() > 0) {
+            Some(said) => {
+                let per_second = granted(messages, said)?;
+                Some(QuotaGrant { per_second, parts: parts(messages) })
+            }
+            None => None,
+        };
+        let rates = packets.iter_mut().zip(&request.rates).map(|(grants, said)| match grants.limit() {
+            0 => Some(RateGrant::default()),
+            limit => granted(grants, *said).map(|per_second| RateGrant { limit, per_second, parts: parts(grants) }),
+        });
+        Some((grant, rates.collect::<Option<_>>()?))
+    }
+
+    /// Whose grants are over, and whether all of an earlier leader's are; and that promise 10 holds.
+    fn look_at_grants(&self, leading: &mut Leading, alive: &[(NodeId, Incarnation)], now: BootTime, lease_ms: u32) {
+        let longest = LeaseTerms::new(lease_ms).unwrap_or(self.configured);
+        let all_seen_out = now.since(leading.began) > longest.retire_after_ms();
+        let limited = InstanceRate::ALL.into_iter().zip(self.limits).zip(&mut leading.grants);
+        for ((rate, limit), grants) in limited.filter(|((_, limit), _)| *limit > 0) {
+            grants.alive(alive.iter().copied(), all_seen_out);
+            let at_most = grants.at_most();
+            #[allow(clippy::cast_precision_loss)] // far below 2^52
+            metrics::gauge!(GRANTED, "rate" => rate.name()).set(at_most as f64);
+            if shares_exceed_limit(limit, grants.nodes().values().map(|grant| grant.at_most)).is_some() {
+                tracing::error!(at_most, rate = rate.name(), "an invariant is violated: quota_is_never_exceeded");
+                metrics::counter!(VIOLATIONS, "invariant" => "quota_is_never_exceeded").increment(1);
+                self.exceeded.store(true, Ordering::Relaxed);
+            }
+        }
+        for (level, grants) in CapacityLimit::ALL.into_iter().zip(&mut leading.level_grants) {
+            grants.alive(alive.iter().copied(), all_seen_out);
+            // Sessions that move take their subscriptions along: for a moment these count at both nodes.
+            #[allow(clippy::cast_precision_loss)] // far below 2^52
+            metrics::gauge!(GRANTED_AT_A_TIME, "level" => level.name()).set(grants.at_most() as f64);
+        }
+    }
+
+    /// Runs until stopped. Leases are looked at on time whatever a change of membership waits for.
+    pub async fn run(&self, stop: CancellationToken) {
+        let walk = PlacementReconciler::new(Arc::clone(&self.replication));
+        tokio::join!(self.watch_leases(&stop), walk.run(&stop));
+    }
+
+    async fn watch_leases(&self, stop: &CancellationToken) {
+        loop {
+            let lease_ms = self.replication.groups().cluster().replica().read().state.granted_lease_ms();
+            let terms = LeaseTerms::new(lease_ms).unwrap_or(self.configured);
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                () = tokio::time::sleep(Duration::from_millis(terms.tick_interval_ms().max(1))) => {}
+            }
+            self.expire().await;
+        }
+    }
+
+    /// The silences that last as this node reckons: whoever leads may have met their beginning later.
+    pub(crate) fn silences(&self) -> Vec<SilentNode> {
+        let (leading, now) = (self.table.lock(), boot_time());
+        let silent = |(node, silent): (&NodeId, &Silent)| {
+            let owner = Owner { node: *node, incarnation: silent.incarnation };
+            silent_node(owner, silent.number, u32::try_from(now.since(silent.since)).unwrap_or(u32::MAX))
+        };
+        leading.table.silences().iter().map(silent).collect()
+    }
+
+    async fn expire(&self) {
+        let cluster = self.replication.groups().cluster();
+        let Some(term) = cluster.handle().leading_term() else {
+            let applied = cluster.replica().read();
+            let mut leading = self.table.lock();
+            // Looked at again under the lock: a heartbeat may have begun a term meanwhile. The term is remembered, so
+            // that nothing of it counts again.
+            if cluster.handle().leading_term().is_none() {
+                leading.table.stepped_down();
+                leading.table.tick(boot_time(), &applied.state, None);
+            }
+            return;
+        };
+        // Until an entry of its own is applied, a leader does not know all that earlier ones have committed.
+        if cluster.replica().position().term != term {
+            return;
+        }
+        let earlier_release = !self.replication.cluster().writes(LIVENESS_FORMAT_VERSION);
+        let mut found = {
+            let applied = cluster.replica().read();
+            let mut leading = self.table.lock();
+            if !leading.lead(term) {
+                return;
+            }
+            let now = boot_time();
+            #[cfg(feature = "mutants")]
+            let early = rollcall_contracts::mutants::chosen("fence_before_self_fence");
+            #[cfg(feature = "mutants")]
+            let now = if early { now.plus_ms(self.configured.lease_ms()) } else { now };
+            let alive: Vec<_> = applied.state.alive_incarnations().collect();
+            self.look_at_grants(&mut leading, &alive, now, applied.state.longest_lease_ms());
+            for there in &mut leading.levels {
+                there.retain(|node, _| alive.iter().any(|(id, _)| id == node));
+            }
+            leading.table.tick(now, &applied.state, earlier_release.then_some(self.configured))
+        };
+        found.extend(self.real_time());
+        // Side by side: where commits take their time, nobody waits for the end of another.
+        join_all(found.into_iter().map(|change| self.propose(change, term))).await;
+    }
+
+    /// What is to be noted of real time; once in any case, so that all know that everybody reads such notes.
+    fn real_time(&self) -> Option<ClusterChange> {
+        let replica = self.replication.groups().cluster().replica();
+        let is_unused = replica.read().state.real_time().is_unused();
+        let ahead_ms = replica.real_time_to_note().or(is_unused.then_some(0))?;
+        let change = ClusterChange::RealTime { ahead_ms };
+        self.replication.cluster().writes(change.format_version()).then_some(change)
+    }
+
+    /// Only in the term whose lease table said so: a later leader may have prolonged the lease.
+    async fn propose(&self, change: ClusterChange, term: u64) {
+        let retires = matches!(change, ClusterChange::Retire { .. });
+        match retires {
+            true => tracing::warn!(%change, "a lease is over"),
+            false => tracing::info!(%change, "noted"),
+        }
+        match self.replication.cluster().change_in_term(change.clone(), term, RETIRE_WITHIN).await {
+            Ok(_) if retires => metrics::counter!(RETIRED).increment(1),
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%change, %error, "not committed yet"),
+        }
+    }
+}
+
+/// What became of a heartbeat at the table.
+enum Handled {
+    Answered(Box<HeartbeatReply>),
+    /// The log has to say first that the node was heard after the silence of this number.
+    Silent(u64),
+}
+
+fn reply(answer: heartbeat_reply::Answer) -> HeartbeatReply {
+    HeartbeatReply { answer: Some(answer), ..HeartbeatReply::default() }
+}
+
+/// A silence as nodes tell of it.
+pub(crate) fn silent_node(Owner { node, incarnation }: Owner, number: u64, silent_ms: u32) -> SilentNode {
+    SilentNode { node: node.0, incarnation: incarnation.0, number, silent_ms }
+}
+
+/// How many the node may have of each level from now on; `None` for a heartbeat that a newer one has overtaken.
+fn level_grants(leading: &mut Leading, node: NodeId, request: &HeartbeatRequest) -> Option<Vec<LevelGrant>> {
+    let incarnation = Incarnation(request.incarnation);
+    let levels = leading.level_grants.iter_mut().zip(&mut leading.levels);
+    let granted = levels.zip(&request.level_uses).map(|((grants, there), said)| {
+        let at_most = match grants.limit() {
+            0 => 0,
+            _ => {
+                let demand = said.held.saturating_add(said.asked);
+                let said = Use { in_use: said.at_most.max(said.held), demand, held: said.held };
+                grants.heartbeat(node, incarnation, request.sequence, said)?
+            }
+        };
+        there.insert(node, QuotaPart { node: node.0, granted: at_most, demand: said.held });
+        Some(LevelGrant { limit: grants.limit(), at_most, parts: there.values().copied().collect() })
+    });
+    granted.collect()
+}
+
+fn parts(grants: &GrantTable) -> Vec<QuotaPart> {
+    let part =
+        |(node, grant): (&NodeId, &Grant)| QuotaPart { node: node.0, granted: grant.granted, demand: grant.demand };
+    grants.nodes().iter().map(part).collect()
+}
+
+impl Leading {
+    /// A new term of leadership starts every wait afresh. `false` for a term that is over.
+    fn lead(&mut self, term: u64) -> bool {
+        if term > self.term {
+            self.term = term;
+            self.began = boot_time();
+            self.table.became_leader(self.began);
+            let tables = self.grants.iter_mut().chain(&mut self.level_grants);
+            tables.for_each(|grants| *grants = GrantTable::new(grants.limit()));
+            self.levels = OfCapacities::default();
+        }
+        term == self.term
+    }
+}

@@ -1,0 +1,270 @@
+//! The node's side of a lease: a heartbeat to the cluster group's leader again and again, until the lease is lost.
+
+use crate::{
+    gate::NodeLeaseGate,
+    lease_manager::LeaseManager,
+    metrics::{LEASE_REMAINING, LEASES_LOST},
+};
+use bytes::Bytes;
+use prost::Message as _;
+use rollcall_cluster::{LeaseTerms, Process};
+use rollcall_contracts::{LeaseGate as _, QuotaGranted, QuotaPart, QuotaShare};
+use rollcall_proto::{HeartbeatReply, HeartbeatRequest, Kind, LevelUse, QuotaUse, heartbeat_reply};
+use rollcall_raft::{Groups, boot_time, payload};
+use rollcall_types::{GroupId, Incarnation, NodeId, Owner};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// Why a lease ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LeaseEnd {
+    /// It ran out before a renewal was acknowledged.
+    RanOut,
+    /// The cluster has retired this incarnation.
+    Retired,
+    /// The node was told to stop keeping it.
+    Stopped,
+}
+
+/// Looks at the remaining time between two heartbeats.
+const LOOKS_PER_HEARTBEAT: u32 = 8;
+
+/// Pause before the next heartbeat where the leader is to hear soon what became of a grant.
+const SOON: Duration = Duration::from_millis(50);
+
+/// Who keeps a lease, and what depends on it.
+pub struct LeaseRenewal<'a> {
+    /// The groups of this node.
+    pub groups: &'a Groups,
+    /// This node's own duties, where it leads.
+    pub duties: &'a LeaseManager,
+    /// What every packet asks.
+    pub gate: &'a NodeLeaseGate,
+    /// The node's part of the quota.
+    pub quota: &'a dyn QuotaShare,
+    /// For whom.
+    pub owner: Owner,
+    /// The lease that the node is configured with.
+    pub configured: LeaseTerms,
+    /// The process that serves.
+    pub process: Process,
+}
+
+/// Renews until the lease ends, and with it the grant. `held` turns true with the first acknowledgement that
+/// leaves the node something of the quota.
+pub async fn renew_lease(keeper: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
+    let end = keep(keeper, held, stop).await;
+    keeper.quota.revoke();
+    end
+}
+
+async fn keep(keeper: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
+    let LeaseRenewal { gate, quota, owner, .. } = *keeper;
+    let remaining = metrics::gauge!(LEASE_REMAINING);
+    let begun = boot_time();
+    let mut sequence = 0;
+    let mut hint = None;
+    loop {
+        sequence += 1;
+        let terms = gate.terms();
+        let every = Duration::from_millis(terms.heartbeat_interval_ms().max(1));
+        let sent = gate.now();
+        let mut soon = false;
+        let beat = heartbeat(keeper, sequence, hint.take(), every * 2);
+        let look = every / LOOKS_PER_HEARTBEAT;
+        tokio::pin!(beat);
+        let answer = loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return LeaseEnd::Stopped,
+                answer = &mut beat => break answer,
+                () = tokio::time::sleep(look) => {
+                    if *held.borrow() && !gate.may_serve(owner.incarnation) {
+                        metrics::counter!(LEASES_LOST).increment(1);
+                        return LeaseEnd::RanOut;
+                    }
+                }
+            }
+        };
+        match answer {
+            Beat::Acknowledged(grant, terms) if gate.renew(owner.incarnation, sent, terms) => {
+                soon = quota.apply_grant(*grant);
+                if !quota.is_starved() {
+                    held.send_if_modified(|h| !std::mem::replace(h, true));
+                }
+            }
+            Beat::Retired => {
+                gate.end(owner.incarnation);
+                return LeaseEnd::Retired;
+            }
+            Beat::Elsewhere(leader) => hint = Some(leader),
+            Beat::Acknowledged(..) | Beat::None => {}
+        }
+        let lost = if *held.borrow() {
+            !gate.may_serve(owner.incarnation)
+        } else {
+            // Never held: give up after two leases' time, so that the node registers anew.
+            boot_time().since(begun) > terms.lease_ms() * 2
+        };
+        if lost {
+            gate.end(owner.incarnation);
+            metrics::counter!(LEASES_LOST).increment(1);
+            return LeaseEnd::RanOut;
+        }
+        #[allow(clippy::cast_precision_loss)]
+        remaining.set(gate.valid_until().map_or(0.0, |until| until.since(boot_time()) as f64 / 1000.0));
+        // An unanswered heartbeat is repeated at once, a lost one soon; an acknowledged one has time.
+        let pause = if hint.is_some() {
+            Duration::ZERO
+        } else if soon {
+            SOON.min(every)
+        } else {
+            every.saturating_sub(Duration::from_millis(boot_time().since(sent.boot))).max(Duration::from_millis(5))
+        };
+        let next = tokio::time::Instant::now() + pause;
+        while tokio::time::Instant::now() < next {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return LeaseEnd::Stopped,
+                () = tokio::time::sleep_until(next.min(tokio::time::Instant::now() + look)) => {}
+            }
+            if *held.borrow() && !gate.may_serve(owner.incarnation) {
+                metrics::counter!(LEASES_LOST).increment(1);
+                return LeaseEnd::RanOut;
+            }
+        }
+    }
+}
+
+/// What came of one heartbeat.
+enum Beat {
+    /// What the node may use, and how long the lease is.
+    Acknowledged(Box<QuotaGranted>, LeaseTerms),
+    Elsewhere(NodeId),
+    Retired,
+    None,
+}
+
+async fn heartbeat(keeper: &LeaseRenewal<'_>, sequence: u64, hint: Option<NodeId>, within: Duration) -> Beat {
+    let LeaseRenewal { groups, duties, quota, owner, configured, process, .. } = *keeper;
+    let mut said =
+        quota.report().map(|said| said.map(|said| QuotaUse { in_use: said.in_use, demand: said.demand })).into_iter();
+    let level =
+        |said: rollcall_contracts::LevelUse| LevelUse { at_most: said.at_most, held: said.held, asked: said.asked };
+    let level_uses = quota.report_capacities().map(level);
+    let request = HeartbeatRequest {
+        node: owner.node.0,
+        incarnation: owner.incarnation.0,
+        sequence,
+        saved_term: groups.cluster().handle().saved_term(),
+        quota: said.next().flatten(),
+        rates: said.map(Option::unwrap_or_default).collect(),
+        reads: u32::from(payload::CLUSTER_FORMAT_VERSION),
+        level_uses: level_uses.into(),
+        lease_ms: u32::try_from(configured.lease_ms()).unwrap_or(u32::MAX),
+        process: process.number,
+        place: process.place,
+        starts: process.starts,
+        silent: duties.silences(),
+    };
+    let reply = ask_leader(groups, duties, &request, hint, within).await;
+    match reply.answer {
+        Some(heartbeat_reply::Answer::Acknowledged(true)) => {
+            groups.note_read_by_all(u8::try_from(reply.read_by_all).unwrap_or(u8::MAX));
+            let terms = LeaseTerms::new(reply.lease_ms).unwrap_or_else(|_| of_earlier_leader(groups, configured));
+            Beat::Acknowledged(Box::new(granted(reply)), terms)
+        }
+        Some(heartbeat_reply::Answer::Retired(_)) => Beat::Retired,
+        Some(heartbeat_reply::Answer::LeaderHint(leader)) if leader != 0 => Beat::Elsewhere(NodeId(leader)),
+        _ => Beat::None,
+    }
+}
+
+/// Asks the cluster group's leader, and notes what it says of the others' lives.
+async fn ask_leader(
+    groups: &Groups,
+    duties: &LeaseManager,
+    request: &HeartbeatRequest,
+    hint: Option<NodeId>,
+    within: Duration,
+) -> HeartbeatReply {
+    let Some(leader) = hint.or_else(|| groups.whom_to_ask(GroupId::CLUSTER)) else { return HeartbeatReply::default() };
+    let reply = if leader == groups.me() {
+        duties.answer(groups.me(), request).await
+    } else {
+        let bytes = Bytes::from(request.encode_to_vec());
+        match groups.mesh().call(leader, Kind::Heartbeat as u32, 0, 0, bytes, within).await {
+            Ok(reply) => HeartbeatReply::decode(reply).unwrap_or_default(),
+            Err(_) => HeartbeatReply::default(),
+        }
+    };
+    if let Ok(terms) = LeaseTerms::new(reply.lease_ms) {
+        let unheard = reply.unheard.iter().map(|said| {
+            let owner = Owner { node: NodeId(said.node), incarnation: Incarnation(said.incarnation) };
+            (owner, said.silent_ms)
+        });
+        groups.living().told(unheard, terms);
+    } else if matches!(reply.answer, Some(heartbeat_reply::Answer::Acknowledged(_))) {
+        groups.living().unknown();
+    }
+    reply
+}
+
+/// A leader of an earlier release judges by its own file, which is one of these two where somebody is changing it.
+fn of_earlier_leader(groups: &Groups, configured: LeaseTerms) -> LeaseTerms {
+    let founded = LeaseTerms::new(groups.cluster().replica().read().state.granted_lease_ms()).unwrap_or(configured);
+    if founded.lease_ms() < configured.lease_ms() { founded } else { configured }
+}
+
+/// Asks the leader now and then who is alive, while nothing else does: a node that serves nobody answers questions, too. Runs
+/// until stopped.
+pub async fn stay_informed(groups: &Groups, duties: &LeaseManager, configured: LeaseTerms, stop: &CancellationToken) {
+    loop {
+        let terms = {
+            let applied = groups.cluster().replica().read();
+            let terms = LeaseTerms::new(applied.state.granted_lease_ms()).unwrap_or(configured);
+            if !applied.state.liveness().is_unused() {
+                groups.living().begin(terms);
+            }
+            terms
+        };
+        let every = Duration::from_millis(terms.heartbeat_interval_ms().max(1));
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            () = tokio::time::sleep(every) => {}
+        }
+        if groups.living().told_ago_ms().is_none_or(|ago| ago < terms.silent_after_ms()) {
+            continue;
+        }
+        // Of no incarnation: nothing is renewed by it.
+        let saved_term = groups.cluster().handle().saved_term();
+        let request = HeartbeatRequest { node: groups.me().0, saved_term, ..HeartbeatRequest::default() };
+        ask_leader(groups, duties, &request, None, every * 2).await;
+    }
+}
+
+/// What a leader of an earlier version does not say is no limit of its own.
+fn granted(reply: HeartbeatReply) -> QuotaGranted {
+    let shown = |parts: Vec<rollcall_proto::QuotaPart>| {
+        let part = |part: rollcall_proto::QuotaPart| QuotaPart {
+            node: NodeId(part.node),
+            granted: part.granted,
+            demand: part.demand,
+        };
+        parts.into_iter().map(part).collect::<Vec<_>>()
+    };
+    let mut granted = QuotaGranted::default();
+    let messages = reply.grant.map(|grant| (Some(grant.per_second), grant.parts)).unwrap_or_default();
+    let packets = reply.rates.into_iter().map(|rate| ((rate.limit > 0).then_some(rate.per_second), rate.parts));
+    let told = std::iter::once(messages).chain(packets);
+    for ((rate, parts), (per_second, told)) in granted.rates.iter_mut().zip(&mut granted.parts).zip(told) {
+        (*rate, *parts) = (per_second, shown(told));
+    }
+    let levels = granted.at_a_time.iter_mut().zip(&mut granted.level_parts);
+    for ((level, parts), told) in levels.zip(reply.level_grants) {
+        (*level, *parts) = ((told.limit > 0).then_some(told.at_most), shown(told.parts));
+    }
+    granted
+}

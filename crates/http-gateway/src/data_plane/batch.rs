@@ -1,0 +1,127 @@
+//! `POST /client-ids/status`: many clients in one question. All of them are answered, or none.
+
+use crate::{
+    data_plane::worker::Worker,
+    error_response::Problem,
+    in_runtime::InRuntime,
+    request::{body, client_id_path::checked},
+    response::{JSON, page},
+};
+use actix_http::{Request, Response, StatusCode};
+use bytes::Bytes;
+use rollcall_contracts::{QueryRefusal, StatusAnswer};
+use rollcall_types::ClientId;
+use serde::{Deserialize, Serialize};
+use std::{borrow::Cow, collections::BTreeMap, pin::pin};
+
+/// Most ids in one batch.
+pub(crate) const BATCH_IDS_MAX: usize = 1000;
+/// Largest body of a batch.
+pub(crate) const BATCH_BODY_BYTES_MAX: usize = 1 << 20;
+
+/// Of one answer, beside its client id, as most are.
+const BYTES_BESIDE_THE_ID: usize = 112;
+
+/// Coming back alone does not help there.
+const BEYOND_A_SECOND: &str =
+    "the instance's quota admits fewer ids than these in one second at this node: ask for fewer at once";
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Asked<'a> {
+    #[serde(borrow)]
+    client_ids: Vec<Text<'a>>,
+}
+
+/// Part of the body, where nothing in it is escaped.
+#[derive(Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl Worker {
+    pub(crate) async fn batch(&self, request: &mut Request) -> Result<Response<Bytes>, Problem> {
+        if let Err(problem) = self.admit(request).await {
+            // Read and forgotten where it is small, so that the refusal is read before the connection ends.
+            let _unread = body::ignore(request).await;
+            return Err(problem);
+        }
+        let _permit = self.batches.take().ok_or(Problem::TOO_MANY_BATCHES)?;
+        let body = body::read(request, BATCH_BODY_BYTES_MAX, Problem::BATCH_TOO_LARGE).await?;
+        let asked = asked(&body)?;
+        let client_ids = client_ids(&asked, self.client_id_bytes_max)?;
+        let cost = u32::try_from(client_ids.len()).unwrap_or(u32::MAX);
+        self.parts.admission.charge(cost).map_err(|refusal| match refusal {
+            QueryRefusal::OverQuota { .. } if cost > self.parts.admission.charged_at_once_max() => {
+                Problem::from(refusal).saying(BEYOND_A_SECOND)
+            }
+            refusal => Problem::from(refusal),
+        })?;
+        let future = pin!(self.parts.questions.statuses(client_ids));
+        let answers = InRuntime { runtime: &self.parts.runtime, future }.await?;
+        if answers.len() != asked.client_ids.len() {
+            // Answers that cannot be told apart are none.
+            return Err(Problem::from(rollcall_contracts::StatusError::NoQuorum));
+        }
+        Ok(answered(&asked.client_ids, &answers))
+    }
+}
+
+/// Whatever the request calls its body: `curl -d` and many libraries call everything a form.
+fn asked(body: &[u8]) -> Result<Asked<'_>, Problem> {
+    // UTF-8 is checked once here, and not for each id.
+    let text = std::str::from_utf8(body::json(body)).map_err(|_| Problem::BAD_JSON)?;
+    serde_json::from_str(text).map_err(|error| match error.classify() {
+        serde_json::error::Category::Data => Problem::BAD_BATCH,
+        _ => Problem::BAD_JSON,
+    })
+}
+
+fn client_ids(asked: &Asked<'_>, bytes_max: usize) -> Result<Vec<ClientId>, Problem> {
+    match asked.client_ids.len() {
+        0 => return Err(Problem::NO_CLIENT_IDS),
+        ids if ids > BATCH_IDS_MAX => return Err(Problem::TOO_MANY_CLIENT_IDS),
+        _ => {}
+    }
+    // Collected into a `Result`, they would have to be moved again and again: it forgets how many they are.
+    let mut ids = Vec::with_capacity(asked.client_ids.len());
+    for (place, Text(id)) in asked.client_ids.iter().enumerate() {
+        ids.push(checked(id, bytes_max).map_err(|error| Problem::from(error).at(place))?);
+    }
+    Ok(ids)
+}
+
+/// The names are written as they are: for a thousand ids, a serializer that looks each time whether one of six names holds
+/// something to escape takes longer than all the rest. What the ids of a partition have in common is written once, and copied.
+fn answered(client_ids: &[Text<'_>], answers: &[StatusAnswer]) -> Response<Bytes> {
+    let ids: usize = client_ids.iter().map(|Text(client_id)| client_id.len()).sum();
+    let mut body = Vec::with_capacity(ids + answers.len() * BYTES_BESIDE_THE_ID + 16);
+    body.extend_from_slice(b"{\"results\":[");
+    let mut ends = BTreeMap::new();
+    for (place, (Text(client_id), answer)) in client_ids.iter().zip(answers).enumerate() {
+        body.extend_from_slice(if place == 0 { b"{\"client_id\":" } else { b",{\"client_id\":" });
+        match client_id {
+            // It lies in the request as it was sent, as a JSON string without anything escaped.
+            Cow::Borrowed(unescaped) => {
+                body.push(b'"');
+                body.extend_from_slice(unescaped.as_bytes());
+                body.push(b'"');
+            }
+            Cow::Owned(text) => push(&mut body, text),
+        }
+        body.extend_from_slice(if answer.online { b",\"online\":true" } else { b",\"online\":false" });
+        body.extend_from_slice(b",\"epoch\":");
+        push(&mut body, &answer.epoch.map(|epoch| epoch.0));
+        body.extend_from_slice(b",\"node\":");
+        push(&mut body, &answer.node.as_ref().filter(|_| answer.online).map(|node| node.0.as_str()));
+        let (partition, index) = (answer.partition, answer.index);
+        let end = || format!(r#","partition":{},"index":{}}}"#, partition.0, index.0);
+        body.extend_from_slice(ends.entry((partition, index)).or_insert_with(end).as_bytes());
+    }
+    body.extend_from_slice(b"]}");
+    page(StatusCode::OK, JSON, Bytes::from(body))
+}
+
+/// A value as JSON has it.
+fn push(body: &mut Vec<u8>, value: &(impl Serialize + ?Sized)) {
+    // Texts and numbers, into memory: neither can fail.
+    drop(serde_json::to_writer(body, value));
+}

@@ -1,0 +1,74 @@
+//! `GET /client-id/{id}/status`: is this client online?
+
+use crate::{
+    data_plane::{
+        route::status_segment,
+        wait::{Wait, wait},
+        worker::Worker,
+    },
+    error_response::Problem,
+    in_runtime::InRuntime,
+    request::{authentication, body, client_id_path::decode_segment, parameters::query_client_id},
+};
+use actix_http::{
+    Request, Response, StatusCode,
+    header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue},
+};
+use bytes::Bytes;
+use rollcall_contracts::StatusAnswer;
+use std::pin::pin;
+
+const ONLINE: &[u8] = br#"{"online":true}"#;
+const OFFLINE: &[u8] = br#"{"online":false}"#;
+
+const PARTITION: HeaderName = HeaderName::from_static("rollcall-partition");
+const INDEX: HeaderName = HeaderName::from_static("rollcall-index");
+const EPOCH: HeaderName = HeaderName::from_static("rollcall-epoch");
+const NODE: HeaderName = HeaderName::from_static("rollcall-node");
+
+impl Worker {
+    pub(crate) async fn status(&self, request: &mut Request, waited: &mut bool) -> Result<Response<Bytes>, Problem> {
+        body::ignore(request).await?;
+        let account = authentication::account(&self.parts, request).await?;
+        let segment = status_segment(request.path()).unwrap_or_default();
+        let client_id = decode_segment(segment, self.client_id_bytes_max)?;
+        let query = request.uri().query();
+        let connecting_as = query_client_id(query, self.client_id_bytes_max)?;
+        let wait = wait(query)?;
+        self.may_ask(&account, connecting_as.as_ref(), request)?;
+        let Some(Wait { online, within }) = wait else {
+            self.parts.admission.charge(1)?;
+            return Ok(answered(&self.desk.status(client_id).await?));
+        };
+        *waited = true;
+        let _permit = self.waits.take().ok_or_else(|| self.questions.no_place_to_wait())?;
+        self.parts.admission.charge(1)?;
+        let _waiting = self.questions.waiting();
+        let future = pin!(self.parts.questions.status_when(client_id, online, within));
+        let answer = InRuntime { runtime: &self.parts.runtime, future }.await?;
+        // Much may have changed meanwhile.
+        let account = authentication::account(&self.parts, request).await?;
+        self.may_ask(&account, connecting_as.as_ref(), request)?;
+        Ok(answered(&answer))
+    }
+}
+
+fn answered(answer: &StatusAnswer) -> Response<Bytes> {
+    let body = Bytes::from_static(if answer.online { ONLINE } else { OFFLINE });
+    let mut response = Response::with_body(StatusCode::OK, body);
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(PARTITION, HeaderValue::from(answer.partition.0));
+    headers.insert(INDEX, HeaderValue::from(answer.index.0));
+    if let Some(epoch) = answer.epoch {
+        headers.insert(EPOCH, HeaderValue::from(epoch.0));
+    }
+    if let (true, Some(node)) = (answer.online, &answer.node) {
+        // A name that no header can carry is left out rather than changed.
+        if let Ok(name) = HeaderValue::from_bytes(node.0.as_bytes()) {
+            headers.insert(NODE, name);
+        }
+    }
+    response
+}

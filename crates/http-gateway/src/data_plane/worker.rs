@@ -1,0 +1,260 @@
+//! The data plane: its workers, and which call a request is. Each call has a file of its own.
+//!
+//! A service of the HTTP layer itself, without a router: routers decode and normalise paths, and cost more than the
+//! rest of the answer. The order is fixed: method, body, authentication, the id, permission, quota, look-up.
+
+use crate::{
+    body::Body,
+    config::{Dependencies, GatewayConfig, PublishLimits},
+    data_plane::{
+        route::{Route, STATUS_METHODS},
+        status_batcher::StatusBatcher,
+    },
+    error_response::{Problem, options},
+    events::{access::may_read_all, streams::Streams},
+    metrics::{QuestionMetrics, StatusMetrics},
+    permits::Permits,
+    request::{
+        authentication::{self, own_client_id, source_address},
+        connection_number::unnamed,
+        parameters::query_client_id,
+        proxies::name_client,
+    },
+};
+use actix_http::{ConnectionType, Method, Request, Response};
+use actix_web::dev::{AppConfig, Service, ServiceFactory};
+use bytes::Bytes;
+use rollcall_cluster::Network;
+use rollcall_contracts::{Account, ConnectPermission, trace};
+use rollcall_types::ClientId;
+use std::{
+    future::{Future, Ready, ready},
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    task::{Context, Poll},
+    time::{Duration, Instant},
+};
+use tracing::Instrument as _;
+
+/// Batches whose body is read or that are answered at once; beyond it 503.
+const BATCHES_AT_ONCE_MAX: usize = 256;
+/// Lists that are answered at once; beyond it 503.
+const LISTS_AT_ONCE_MAX: usize = 64;
+/// Keep-alives that are changed at once; beyond it 503.
+const KEEP_ALIVES_AT_ONCE_MAX: usize = 1024;
+/// Bytes of all payloads that are read or handed on at once, or one of the largest; beyond it 503.
+const PAYLOAD_BYTES_AT_ONCE_MAX: usize = 64 << 20;
+
+/// Makes one [`DataPlaneService`] per worker.
+#[derive(Clone)]
+pub(crate) struct WorkerFactory {
+    pub(crate) parts: Dependencies,
+    proxies: Arc<[Network]>,
+    client_id_bytes_max: usize,
+    cluster: Arc<str>,
+    batches: Permits,
+    lists: Permits,
+    waits: Permits,
+    streams: Streams,
+    heartbeat: Duration,
+    changes: Changes,
+}
+
+impl WorkerFactory {
+    pub(crate) fn new(config: &GatewayConfig, parts: Dependencies) -> WorkerFactory {
+        WorkerFactory {
+            parts,
+            proxies: Arc::clone(&config.proxies),
+            client_id_bytes_max: config.client_id_bytes_max,
+            cluster: config.cluster.as_str().into(),
+            batches: Permits::new(BATCHES_AT_ONCE_MAX),
+            lists: Permits::new(LISTS_AT_ONCE_MAX),
+            waits: Permits::new(if config.waits_max == 0 { usize::MAX } else { config.waits_max }),
+            streams: Streams::new(config.streams_max),
+            heartbeat: config.stream_heartbeat,
+            changes: Changes::new(config),
+        }
+    }
+}
+
+/// Bounds of what changes something.
+#[derive(Clone)]
+pub(crate) struct Changes {
+    pub(crate) publish: PublishLimits,
+    pub(crate) keep_alive_max_s: u16,
+    /// Bytes of payloads that are read or handed on.
+    pub(crate) payloads: Permits,
+    /// Changes of keep-alives under way.
+    pub(crate) keep_alives: Permits,
+}
+
+impl Changes {
+    fn new(config: &GatewayConfig) -> Changes {
+        Changes {
+            publish: config.publish,
+            keep_alive_max_s: config.keep_alive_max_s,
+            payloads: Permits::new(PAYLOAD_BYTES_AT_ONCE_MAX.max(config.publish.payload_bytes_max)),
+            keep_alives: Permits::new(KEEP_ALIVES_AT_ONCE_MAX),
+        }
+    }
+}
+
+impl ServiceFactory<Request> for WorkerFactory {
+    type Response = Response<Body>;
+    type Error = actix_web::Error;
+    type Config = AppConfig;
+    type Service = DataPlaneService;
+    type InitError = ();
+    type Future = Ready<Result<DataPlaneService, ()>>;
+
+    fn new_service(&self, _: AppConfig) -> Self::Future {
+        ready(Ok(DataPlaneService(Rc::new(Worker::new(self)))))
+    }
+}
+
+/// Answers the requests of one worker thread.
+pub(crate) struct DataPlaneService(Rc<Worker>);
+
+/// What one worker thread answers from.
+pub(crate) struct Worker {
+    pub(crate) parts: Dependencies,
+    /// Whom to believe who asks.
+    pub(crate) proxies: Arc<[Network]>,
+    pub(crate) client_id_bytes_max: usize,
+    /// Name of the cluster.
+    pub(crate) cluster: Arc<str>,
+    pub(crate) batches: Permits,
+    pub(crate) lists: Permits,
+    pub(crate) waits: Permits,
+    pub(crate) streams: Streams,
+    /// Longest time for which a stream says nothing.
+    pub(crate) heartbeat: Duration,
+    pub(crate) changes: Changes,
+    metrics: StatusMetrics,
+    pub(crate) questions: QuestionMetrics,
+    pub(crate) desk: StatusBatcher,
+}
+
+impl Service<Request> for DataPlaneService {
+    type Response = Response<Body>;
+    type Error = actix_web::Error;
+    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, actix_web::Error>>>>;
+
+    fn poll_ready(&self, _: &mut Context<'_>) -> Poll<Result<(), actix_web::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&self, mut request: Request) -> Self::Future {
+        name_client(&mut request, &self.0.proxies);
+        let worker = Rc::clone(&self.0);
+        Box::pin(async move { Ok(worker.respond(&mut request).await) })
+    }
+}
+
+impl Worker {
+    /// Of this thread, which runs an actix system.
+    pub(crate) fn new(factory: &WorkerFactory) -> Worker {
+        Worker {
+            parts: factory.parts.clone(),
+            proxies: Arc::clone(&factory.proxies),
+            client_id_bytes_max: factory.client_id_bytes_max,
+            cluster: Arc::clone(&factory.cluster),
+            batches: factory.batches.clone(),
+            lists: factory.lists.clone(),
+            waits: factory.waits.clone(),
+            streams: factory.streams.clone(),
+            heartbeat: factory.heartbeat,
+            changes: factory.changes.clone(),
+            metrics: StatusMetrics::new(),
+            questions: QuestionMetrics::new(),
+            desk: StatusBatcher::open(Arc::clone(&factory.parts.presence)),
+        }
+    }
+
+    async fn respond(&self, request: &mut Request) -> Response<Body> {
+        let began = Instant::now();
+        let Some(route) = Route::of(request.path()) else {
+            return whole(match (request.method(), request.path()) {
+                (&Method::OPTIONS, "*") => options(STATUS_METHODS),
+                _ => Problem::NO_SUCH_QUESTION.response(),
+            });
+        };
+        let mut waited = false;
+        let mut response = if route.takes(request.method()) {
+            let answer = match route {
+                Route::Status => {
+                    let span = trace::begin(
+                        traceparent(request),
+                        || tracing::info_span!(target: trace::TRACE, "status query", otel.kind = "server"),
+                    );
+                    let answer = self.status(request, &mut waited).instrument(span).await;
+                    answer.map(whole)
+                }
+                Route::Batch => self.batch(request).await.map(whole),
+                Route::Presence => self.presence(request).await.map(whole),
+                Route::Clients => self.clients(request).await.map(whole),
+                Route::Events => self.events(request).await,
+                Route::Publish => self.publish(request).await.map(whole),
+                Route::KeepAlive => self.keep_alive(request).await.map(whole),
+            };
+            answer.unwrap_or_else(|problem| whole(problem.on(route).response()))
+        } else if *request.method() == Method::OPTIONS {
+            whole(options(route.methods()))
+        } else {
+            whole(Problem::method_not_allowed(route.methods()).response())
+        };
+        if request.head().connection_type() == ConnectionType::Upgrade {
+            // The upgrade is not taken, and the HTTP layer does not keep a connection that asked for one.
+            response.head_mut().set_connection_type(ConnectionType::Close);
+        }
+        match route {
+            Route::Status if waited => self.questions.wait_answered(response.status()),
+            Route::Status => self.metrics.answered(response.status(), began),
+            _ => self.questions.answered(route, response.status(), began),
+        }
+        response
+    }
+
+    /// Who asks, and whether he may ask at all: the same for every question.
+    pub(crate) async fn admit(&self, request: &Request) -> Result<Arc<Account>, Problem> {
+        let account = authentication::account(&self.parts, request).await?;
+        let connecting_as = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
+        self.may_ask(&account, connecting_as.as_ref(), request)?;
+        Ok(account)
+    }
+
+    /// The same for a question whose answer tells of everybody.
+    pub(crate) async fn admit_to_all(&self, request: &Request) -> Result<(), Problem> {
+        let account = self.admit(request).await?;
+        let named = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
+        let named = named.as_ref().map(ClientId::as_str).or(own_client_id(request)).map(str::to_owned);
+        let client_id = named.unwrap_or_else(|| unnamed(request));
+        match may_read_all(&self.parts, &account, &client_id, source_address(request)) {
+            true => Ok(()),
+            false => Err(Problem::FORBIDDEN_EVERYBODY),
+        }
+    }
+
+    pub(crate) fn may_ask(
+        &self,
+        account: &Account,
+        connecting_as: Option<&ClientId>,
+        request: &Request,
+    ) -> Result<(), Problem> {
+        let connecting_as = connecting_as.map(ClientId::as_str).or_else(|| own_client_id(request));
+        match self.parts.admission.may_connect(account, connecting_as, source_address(request)) {
+            ConnectPermission::Allowed => Ok(()),
+            ConnectPermission::Denied | ConnectPermission::Blocked => Err(Problem::FORBIDDEN),
+        }
+    }
+}
+
+/// The span of the asker, as W3C Trace Context has it.
+fn traceparent(request: &Request) -> Option<&str> {
+    request.head().headers().get("traceparent").and_then(|value| value.to_str().ok())
+}
+
+pub(crate) fn whole(response: Response<Bytes>) -> Response<Body> {
+    response.map_body(|_, bytes| Body::Whole(bytes))
+}

@@ -1,0 +1,11 @@
+//! Calls about who may do what.
+
+pub(crate) mod audit;
+pub(crate) mod authenticators;
+pub(crate) mod block_rules;
+pub(crate) mod certificate_authorities;
+pub(crate) mod certificates;
+pub(crate) mod explain;
+pub(crate) mod policies;
+pub(crate) mod tokens;
+pub(crate) mod users;

@@ -1,0 +1,8 @@
+//! Calls about subscriptions and messages.
+
+pub(crate) mod interests;
+pub(crate) mod message;
+pub(crate) mod messages;
+pub(crate) mod retained;
+pub(crate) mod subscriptions;
+pub(crate) mod will;

@@ -1,0 +1,124 @@
+//! Who asks, on either listener: the account behind the `Authorization` header, or behind the certificate that the client
+//! showed.
+
+use crate::{
+    config::Dependencies,
+    in_runtime::InRuntime,
+    request::{client_certificate::ShownCertificate, parameters::query_client_id},
+};
+use actix_http::{
+    Request,
+    header::{AUTHORIZATION, HeaderValue},
+};
+use rollcall_contracts::{Account, Asked, AuthError, SourceAddress};
+use rollcall_types::{CLIENT_ID_BYTES_MAX, ClientId};
+use std::{net::Ipv4Addr, pin::pin, sync::Arc};
+
+/// Who decides where [`rollcall_contracts::Explanation`] names a block rule.
+const BLOCK_RULE: &str = "block_rule";
+
+/// The account of a request: at once where its credentials were verified before, else after a hash on other threads.
+pub(crate) async fn account(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, AuthError> {
+    let certificate = certificate(request);
+    // A certificate may be that of one client id alone.
+    let client_id = certificate.and_then(|_| named(request));
+    let authorization = authorization(request).map(HeaderValue::as_bytes);
+    account_of(parts, authorization, certificate.map(|shown| &**shown), client_id.as_ref(), source_address(request))
+        .await
+}
+
+/// The account of a request to the management API: that of a token, where one is presented, else as everywhere.
+pub(crate) async fn manager(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, AuthError> {
+    match authorization(request).filter(|value| is_bearer(value)) {
+        Some(value) => parts.admission.authenticate_bearer(value.as_bytes(), source_address(request)),
+        None => account(parts, request).await,
+    }
+}
+
+/// Whether a block rule keeps out this account, or whoever comes from there.
+pub(crate) fn is_blocked(parts: &Dependencies, account: &Account, source: SourceAddress) -> bool {
+    parts.admission.explain(account, &Asked::connect(None, source)).by == BLOCK_RULE
+}
+
+/// Where a request came from.
+pub(crate) fn source_address(request: &Request) -> SourceAddress {
+    // Only a Unix socket has no peer address, and the gateway opens none.
+    request.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())
+}
+
+/// The client id of one that proves itself by its certificate alone: the common name.
+pub(crate) fn own_client_id(request: &Request) -> Option<&str> {
+    certificate(request).filter(|_| authorization(request).is_none())?.common_name()
+}
+
+/// What a request shows of who sends it, for an answer that goes on: its reader is looked at again.
+pub(crate) struct Credentials {
+    authorization: Option<HeaderValue>,
+    certificate: Option<Arc<ShownCertificate>>,
+    client_id: Option<ClientId>,
+    pub(crate) source: SourceAddress,
+}
+
+impl Credentials {
+    pub(crate) fn of(request: &Request) -> Credentials {
+        Credentials {
+            authorization: authorization(request).cloned(),
+            certificate: certificate(request).cloned(),
+            client_id: named(request),
+            source: source_address(request),
+        }
+    }
+
+    /// The account by now, on the data plane.
+    pub(crate) async fn account(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
+        let authorization = self.authorization.as_ref().map(HeaderValue::as_bytes);
+        account_of(parts, authorization, self.certificate.as_deref(), self.client_id.as_ref(), self.source).await
+    }
+
+    /// The account by now, on the management API.
+    pub(crate) async fn manager(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
+        match self.authorization.as_ref().filter(|value| is_bearer(value)) {
+            Some(value) => parts.admission.authenticate_bearer(value.as_bytes(), self.source),
+            None => self.account(parts).await,
+        }
+    }
+}
+
+/// A user name and a password count before a certificate, which then only adds what it says of the client.
+async fn account_of(
+    parts: &Dependencies,
+    authorization: Option<&[u8]>,
+    certificate: Option<&ShownCertificate>,
+    client_id: Option<&ClientId>,
+    source: SourceAddress,
+) -> Result<Arc<Account>, AuthError> {
+    let shown = certificate.map(ShownCertificate::admitted).transpose()?;
+    if let (Some(certificate), None) = (certificate, authorization) {
+        return certificate.account(parts, client_id, source).await;
+    }
+    let account = match authorization.and_then(|value| parts.admission.cached_basic(value)) {
+        Some(account) => account,
+        None => {
+            let future = pin!(parts.admission.authenticate_basic(authorization, source));
+            InRuntime { runtime: &parts.runtime, future }.await?
+        }
+    };
+    Ok(account.with_certificate(shown))
+}
+
+fn authorization(request: &Request) -> Option<&HeaderValue> {
+    request.head().headers().get(AUTHORIZATION)
+}
+
+fn certificate(request: &Request) -> Option<&Arc<ShownCertificate>> {
+    request.conn_data()
+}
+
+/// The client id that the query names, where it names one: whether it may is looked at later.
+fn named(request: &Request) -> Option<ClientId> {
+    query_client_id(request.uri().query(), CLIENT_ID_BYTES_MAX).ok().flatten()
+}
+
+fn is_bearer(value: &HeaderValue) -> bool {
+    value.as_bytes().get(..7).is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer "))
+}

@@ -1,0 +1,13 @@
+//! What is read from a request on either listener: who asks, path, parameters, body.
+
+pub(crate) mod authentication;
+pub(crate) mod body;
+pub(crate) mod client_certificate;
+pub(crate) mod client_id_path;
+pub(crate) mod connection_number;
+pub(crate) mod cursor;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
+mod fuzz;
+pub(crate) mod parameters;
+pub(crate) mod proxies;

@@ -1,0 +1,9 @@
+//! Connections: dialled, accepted, authenticated.
+
+pub(crate) mod connection;
+pub(crate) mod dial;
+pub(crate) mod endpoint;
+pub(crate) mod listen;
+pub(crate) mod secret;
+pub(crate) mod tls;
+pub(crate) mod unauthenticated;

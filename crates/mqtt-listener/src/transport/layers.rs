@@ -1,0 +1,115 @@
+//! What lies between a socket and its MQTT bytes, put in place within the connect timeout: the header of the PROXY
+//! protocol, TLS, WebSocket. Below them all is the socket's own gate, so that none of them gets a byte past it.
+
+use crate::{
+    config::{Shared, Transport},
+    metrics::Unanswered,
+    refused::NotOpened,
+    transport::{
+        proxy_header,
+        socket::{Gate, GatedTcp, SocketClosed},
+        tls::{self, Tls},
+        websocket::{self, Refused},
+    },
+};
+use ntex::io::{Filter, Io, IoBoxed, Layer};
+use rollcall_broker::Peer;
+use std::{io, net::SocketAddr, rc::Rc, time::Duration};
+use tokio::{net::TcpStream, time::timeout};
+
+/// How long a refusal may take to be flushed.
+const REFUSAL_LIMIT: Duration = Duration::from_millis(1500);
+
+/// A socket that is ready for MQTT.
+pub(crate) struct Opened {
+    pub(crate) io: IoBoxed,
+    pub(crate) closed: SocketClosed,
+    pub(crate) peer: Peer,
+}
+
+/// Puts all layers in place. Takes at most `limit`, as long as its caller waits for it no longer.
+pub(crate) async fn open(
+    tcp: std::net::TcpStream,
+    address: SocketAddr,
+    transport: Transport,
+    limit: Duration,
+    shared: &Shared,
+    gate: Rc<Gate>,
+) -> Result<Opened, NotOpened> {
+    let not = |cause, address| NotOpened { cause, why: String::new(), address };
+    let mut tcp = TcpStream::from_std(tcp).map_err(|error| {
+        tracing::debug!(%error, "an accepted socket cannot be served");
+        not(Unanswered::PeerGone, address)
+    })?;
+    let mut peer = Peer::from(address);
+    if shared.proxy_protocol {
+        match proxy_header::read(&mut tcp).await {
+            Ok(client) => peer.address = client.unwrap_or(address),
+            Err(proxy_header::Fault::Gone) => return Err(not(Unanswered::PeerGone, address)),
+            Err(proxy_header::Fault::Malformed) => return Err(not(Unanswered::ProxyHeader, address)),
+        }
+    }
+    let (stream, mut closed) = GatedTcp::new(tcp, gate.clone());
+    let io = Io::new(stream, shared.io.clone());
+    if !transport.is_secure() {
+        return over(io, closed, peer, transport, shared).await;
+    }
+    let certificates = shared.certificates.as_ref().ok_or(not(Unanswered::Tls, peer.address))?;
+    let io = tls::begin(io, certificates.server_config()).map_err(|error| NotOpened {
+        why: format!("no TLS session can begin: {error}"),
+        ..not(Unanswered::Tls, peer.address)
+    })?;
+    let admitted = handshake_within(&io, limit).await.and_then(|()| {
+        let session = io.filter().session();
+        let admitted = certificates.admit(session.server_name(), session.peer_certificates());
+        admitted.map_err(|_| {
+            let why = "the client showed no certificate that counts under the name it asked for";
+            (Unanswered::Tls, why.to_owned())
+        })
+    });
+    let admitted = match admitted {
+        Ok(admitted) => admitted,
+        Err((cause, why)) => {
+            if cause == Unanswered::Tls {
+                // The alert is on its way, and what the client sends meanwhile must not destroy it.
+                gate.linger();
+                io.close();
+                closed.wait(REFUSAL_LIMIT).await;
+            }
+            return Err(NotOpened { cause, why, address: peer.address });
+        }
+    };
+    peer.certificate = admitted.certificate;
+    over(io, closed, peer, transport, shared).await
+}
+
+async fn handshake_within<F: Filter>(io: &Io<Layer<Tls, F>>, limit: Duration) -> Result<(), (Unanswered, String)> {
+    match timeout(limit, tls::handshake(io)).await {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(error)) if error.kind() == io::ErrorKind::NotConnected => Err((Unanswered::PeerGone, String::new())),
+        Ok(Err(error)) => Err((Unanswered::Tls, format!("the TLS handshake failed: {error}"))),
+        Err(_) => Err((Unanswered::ConnectTimeout, "the TLS handshake took too long".to_owned())),
+    }
+}
+
+async fn over<F: Filter>(
+    io: Io<F>,
+    mut closed: SocketClosed,
+    peer: Peer,
+    transport: Transport,
+    shared: &Shared,
+) -> Result<Opened, NotOpened> {
+    if !transport.is_web() {
+        return Ok(Opened { io: io.into(), closed, peer });
+    }
+    let (io, refused) = match websocket::upgrade(io, shared.limits.packet_bytes_max).await {
+        Ok(io) => return Ok(Opened { io: io.into(), closed, peer }),
+        Err(refused) => refused,
+    };
+    // An error means that the client has gone meanwhile.
+    drop(io.encode_slice(refused.answer().as_bytes()));
+    io.close();
+    closed.wait(REFUSAL_LIMIT).await;
+    let cause = if refused == Refused::Gone { Unanswered::PeerGone } else { Unanswered::Invalid };
+    Err(NotOpened { cause, why: refused.why().to_owned(), address: peer.address })
+}

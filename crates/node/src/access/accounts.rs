@@ -1,0 +1,146 @@
+//! Users and policies as the cluster state on this node has them, compiled once for each change.
+
+use crate::access::devices;
+use arc_swap::ArcSwap;
+use rollcall_admission::UserSource;
+use rollcall_broker::Broker;
+use rollcall_cluster::{ApiToken, CompiledBlocks, CompiledPolicies, Effect, ScramKeys, User};
+use rollcall_contracts::certificate_id;
+use rollcall_raft::Replication;
+use rollcall_tls::Certificates;
+use rollcall_types::ClusterTime;
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU64, Ordering},
+};
+use tokio_util::sync::CancellationToken;
+
+/// [`UserSource`] over the replica of the cluster group; not available until there is one that is formed.
+pub(crate) struct ReplicatedAccounts {
+    replication: OnceLock<Arc<Replication>>,
+    default_effect: Effect,
+    compiled: ArcSwap<CompiledPolicies>,
+    blocks: ArcSwap<CompiledBlocks>,
+    /// Revision of the state that `compiled` was made of; 0 before the first.
+    revision: AtomicU64,
+}
+
+impl ReplicatedAccounts {
+    pub(crate) fn new(allow_by_default: bool) -> Self {
+        let default_effect = if allow_by_default { Effect::Allow } else { Effect::Deny };
+        ReplicatedAccounts {
+            replication: OnceLock::new(),
+            default_effect,
+            compiled: ArcSwap::from_pointee(CompiledPolicies::new(&[], default_effect)),
+            blocks: ArcSwap::default(),
+            revision: AtomicU64::new(0),
+        }
+    }
+
+    /// The groups run from now on.
+    pub(crate) fn set(&self, replication: Arc<Replication>) {
+        let _ = self.replication.set(replication);
+        self.refresh();
+    }
+
+    /// Looks whether somebody may have lost a right or got one, and compiles policies and block rules if so. Called after
+    /// each change of the cluster state. True when it may be.
+    pub(crate) fn refresh(&self) -> bool {
+        let Some(replication) = self.replication.get() else { return false };
+        let applied = replication.groups().cluster().replica().read();
+        // Of a cluster that is formed it is never 0.
+        let revision = if applied.state.facts().is_some() { applied.state.rights_revision() } else { 0 };
+        if revision == self.revision.load(Ordering::SeqCst) {
+            return false;
+        }
+        let compiled = CompiledPolicies::new(applied.state.stored_policies(), self.default_effect);
+        for (name, error) in compiled.problems() {
+            tracing::error!(policy = %name, %error, "a stored policy cannot be used and denies what it names");
+        }
+        self.compiled.store(Arc::new(compiled));
+        self.blocks.store(Arc::new(CompiledBlocks::new(applied.state.access().block_rules().values())));
+        self.revision.store(revision, Ordering::SeqCst);
+        true
+    }
+}
+
+impl UserSource for ReplicatedAccounts {
+    fn user(&self, username: &str) -> Option<User> {
+        let replication = self.replication.get()?;
+        replication.groups().cluster().replica().read().state.user(username).cloned()
+    }
+
+    fn version(&self) -> u64 {
+        self.revision.load(Ordering::SeqCst)
+    }
+
+    fn policies(&self) -> Arc<CompiledPolicies> {
+        self.compiled.load_full()
+    }
+
+    fn blocks(&self) -> Arc<CompiledBlocks> {
+        self.blocks.load_full()
+    }
+
+    fn scram_keys(&self, username: &str) -> Option<ScramKeys> {
+        let replication = self.replication.get()?;
+        replication.groups().cluster().replica().read().state.access().scram_keys(username).cloned()
+    }
+
+    fn cluster_id(&self) -> String {
+        let Some(replication) = self.replication.get() else { return String::new() };
+        let applied = replication.groups().cluster().replica().read();
+        applied.state.facts().map(|facts| facts.cluster_id.clone()).unwrap_or_default()
+    }
+
+    fn certificate_counts(&self, fingerprint: &[u8]) -> bool {
+        let Some(replication) = self.replication.get() else { return false };
+        let id = certificate_id(fingerprint);
+        replication.groups().cluster().replica().read().state.access().certificate_counts(&id)
+    }
+
+    fn token(&self, id: &str) -> Option<ApiToken> {
+        let replication = self.replication.get()?;
+        replication.groups().cluster().replica().read().state.access().tokens().get(id).cloned()
+    }
+
+    fn now(&self) -> ClusterTime {
+        self.replication
+            .get()
+            .map(|replication| replication.groups().cluster().replica().real_now())
+            .unwrap_or_default()
+    }
+
+    fn is_available(&self) -> bool {
+        self.revision.load(Ordering::SeqCst) != 0
+    }
+}
+
+/// Compiles policies anew whenever the cluster state has changed, and sees to it that those who are connected keep to
+/// them.
+pub(crate) async fn follow(
+    replication: Arc<Replication>,
+    accounts: Arc<ReplicatedAccounts>,
+    broker: Arc<Broker>,
+    certificates: Option<Arc<Certificates>>,
+    stop: CancellationToken,
+) {
+    let mut watch = replication.groups().cluster().replica().watch();
+    // What was there when the groups began has been read already.
+    if let Some(certificates) = &certificates {
+        certificates.set_registered(devices::active_authorities(&replication));
+    }
+    loop {
+        if accounts.refresh() {
+            if let Some(certificates) = &certificates {
+                certificates.set_registered(devices::active_authorities(&replication));
+            }
+            broker.access_changed().await;
+        }
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            changed = watch.changed() => if changed.is_err() { return },
+        }
+    }
+}

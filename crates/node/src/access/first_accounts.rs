@@ -1,0 +1,114 @@
+//! The accounts and policies that a new cluster starts with, out of the configuration of the node that founds it. What does
+//! not belong here: accounts of a cluster that is there (`accounts.rs`).
+
+use crate::{
+    access::control::hashed,
+    config::{BootstrapUser, Config, PolicyAction, PolicyEffect, Profile, Secret},
+    errors::StartError,
+    settings,
+};
+use rollcall_cluster::{Action, Effect, Policy, RetainCondition, ScramKeys, User};
+
+/// What a new cluster starts with.
+#[derive(Clone, Default)]
+pub(crate) struct FirstAccounts {
+    pub(crate) users: Vec<User>,
+    pub(crate) policies: Vec<Policy>,
+    /// Keys for SCRAM-SHA-256 by user name, where it is offered.
+    pub(crate) scram_keys: Vec<(String, ScramKeys)>,
+}
+
+/// The accounts and policies a new cluster starts with. Without any user an `admin` is made, whose random password is
+/// printed once.
+pub(crate) async fn first_accounts(config: &Config) -> Result<FirstAccounts, StartError> {
+    let mut named = Vec::new();
+    for user in &config.auth.bootstrap_users {
+        named.push((user.username.clone(), password(user)?.reveal().to_owned(), user.role));
+    }
+    if let Some(password) = &config.auth.admin_password {
+        if !named.iter().any(|(name, ..)| name == "admin") {
+            named.push(("admin".to_owned(), password.reveal().to_owned(), rollcall_contracts::Role::Admin));
+        }
+    } else if named.is_empty() && !config.auth.anonymous && config.node.profile != Profile::Conformance {
+        let password = Secret::new(random_password());
+        #[allow(clippy::print_stdout)]
+        {
+            println!("first start without users: made user `admin` with password {}", password.reveal());
+        }
+        named.push(("admin".to_owned(), password.reveal().to_owned(), rollcall_contracts::Role::Admin));
+    }
+    let with_scram = settings::offers_scram(config);
+    let made = tokio::task::spawn_blocking(move || {
+        named
+            .into_iter()
+            .map(|(username, password, role)| {
+                let hashed = hashed(&password, with_scram).map_err(|e| StartError::Accounts(e.to_string()))?;
+                Ok((User { username, password_hash: hashed.hash, role: role_of(role) }, hashed.scram_keys))
+            })
+            .collect::<Result<Vec<_>, StartError>>()
+    })
+    .await
+    .map_err(|e| StartError::Internal(e.to_string()))??;
+    let policies = config.auth.bootstrap_policies.iter().map(policy).collect::<Result<Vec<_>, _>>()?;
+    let (users, keys): (Vec<User>, Vec<_>) = made.into_iter().unzip();
+    let named = users.iter().zip(keys).filter_map(|(user, keys)| Some((user.username.clone(), keys?)));
+    let scram_keys = named.collect();
+    Ok(FirstAccounts { users, policies: Policy::first_list(policies), scram_keys })
+}
+
+/// Whether a new cluster could start with what is configured.
+pub(crate) fn check(config: &Config) -> Result<(), StartError> {
+    config.auth.bootstrap_users.iter().try_for_each(|user| password(user).map(drop))?;
+    config.auth.bootstrap_policies.iter().try_for_each(|given| policy(given).map(drop))
+}
+
+fn password(user: &BootstrapUser) -> Result<&Secret, StartError> {
+    user.password.as_ref().ok_or_else(|| {
+        StartError::Accounts(format!("user {:?} has no password; set `password` or `password_file`", user.username))
+    })
+}
+
+fn random_password() -> String {
+    use rand::Rng as _;
+    const LETTERS: &[u8] = b"abcdefghjkmnpqrstuvwxyzABCDEFGHJKMNPQRSTUVWXYZ23456789";
+    let mut random = rand::rng();
+    (0..20).map(|_| char::from(LETTERS[random.random_range(0..LETTERS.len())])).collect()
+}
+
+fn role_of(role: rollcall_contracts::Role) -> rollcall_cluster::Role {
+    match role {
+        rollcall_contracts::Role::Client => rollcall_cluster::Role::Client,
+        rollcall_contracts::Role::Viewer => rollcall_cluster::Role::Viewer,
+        rollcall_contracts::Role::Operator => rollcall_cluster::Role::Operator,
+        rollcall_contracts::Role::Admin => rollcall_cluster::Role::Admin,
+    }
+}
+
+fn policy(policy: &crate::config::BootstrapPolicy) -> Result<Policy, StartError> {
+    let retain = RetainCondition::try_from(policy.retain)
+        .map_err(|e| StartError::Accounts(format!("policy {:?}: {e}", policy.name)))?;
+    let policy = Policy {
+        name: policy.name.clone(),
+        effect: match policy.effect {
+            PolicyEffect::Allow => Effect::Allow,
+            PolicyEffect::Deny => Effect::Deny,
+        },
+        actions: policy.actions.iter().map(action).collect(),
+        resources: policy.resources.clone(),
+        client_id: policy.client_id.clone(),
+        username: policy.username.clone(),
+        ip: policy.ip.clone(),
+        qos: policy.qos.clone(),
+        retain,
+    };
+    policy.validate().map_err(|e| StartError::Accounts(format!("policy {:?}: {e}", policy.name)))?;
+    Ok(policy)
+}
+
+fn action(action: &PolicyAction) -> Action {
+    match action {
+        PolicyAction::Connect => Action::Connect,
+        PolicyAction::Pub => Action::Pub,
+        PolicyAction::Sub => Action::Sub,
+    }
+}

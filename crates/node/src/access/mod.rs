@@ -1,0 +1,9 @@
+//! Accounts, authenticators and certificates of devices, wired to the cluster group.
+
+pub(crate) mod accounts;
+pub(crate) mod authenticators;
+#[cfg(test)]
+mod authenticators_test;
+pub(crate) mod control;
+pub(crate) mod devices;
+pub(crate) mod first_accounts;

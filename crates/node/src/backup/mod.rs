@@ -1,0 +1,4 @@
+//! Backups of the whole cluster.
+
+pub(crate) mod restore;
+pub(crate) mod take;

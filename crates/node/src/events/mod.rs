@@ -1,0 +1,5 @@
+//! What this node does with the partitions' feeds.
+
+pub(crate) mod feed_reader;
+pub(crate) mod feeds;
+pub(crate) mod progress;

@@ -1,0 +1,146 @@
+//! How far this node has told client events, partition by partition: what a session that moves is held against. Who tells
+//! them is `feeds.rs`.
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use rollcall_contracts::EventProgress;
+use rollcall_types::{FeedPosition, PartitionId};
+use std::collections::BTreeMap;
+use tokio::sync::Notify;
+
+/// The places that were noted.
+#[derive(Default)]
+pub(crate) struct EventMarks {
+    partitions: Mutex<BTreeMap<PartitionId, Mark>>,
+    moved: Notify,
+}
+
+/// One partition.
+#[derive(Clone, Copy, Default)]
+struct Mark {
+    /// Whoever tells events may go on from here without telling what is before, where nobody wants it.
+    reached: FeedPosition,
+    /// There is nothing up to here that was not reached.
+    through: FeedPosition,
+    /// Events up to here may be on their way to those who were subscribed at that time.
+    begun: FeedPosition,
+    /// Events up to here are in the queues of the subscribers.
+    told: FeedPosition,
+}
+
+impl Mark {
+    fn is_told(&self, until: FeedPosition) -> bool {
+        self.told >= until || (self.through >= until && self.told >= self.reached)
+    }
+}
+
+impl EventMarks {
+    /// The follower of the feed has found events up to this place.
+    pub(crate) fn reached(&self, partition: PartitionId, at: FeedPosition) {
+        self.note(partition, |mark| &mut mark.reached, at);
+    }
+
+    /// The follower of the feed knows all there is up to this place.
+    pub(crate) fn through(&self, partition: PartitionId, at: FeedPosition) {
+        self.note(partition, |mark| &mut mark.through, at);
+    }
+
+    /// Events up to this place are told next.
+    pub(crate) fn begun(&self, partition: PartitionId, at: FeedPosition) {
+        self.note(partition, |mark| &mut mark.begun, at);
+    }
+
+    /// Events up to this place were told, or nobody wanted them.
+    pub(crate) fn told(&self, partition: PartitionId, at: FeedPosition) {
+        self.note(partition, |mark| &mut mark.told, at);
+    }
+
+    fn note(&self, partition: PartitionId, which: impl FnOnce(&mut Mark) -> &mut FeedPosition, at: FeedPosition) {
+        let mut partitions = self.partitions.lock();
+        let place = which(partitions.entry(partition).or_default());
+        *place = at.max(*place);
+        drop(partitions);
+        self.moved.notify_waiters();
+    }
+
+    fn is_told(&self, until: &[(PartitionId, FeedPosition)]) -> bool {
+        let partitions = self.partitions.lock();
+        until.iter().all(|(partition, until)| partitions.get(partition).is_some_and(|mark| mark.is_told(*until)))
+    }
+}
+
+#[async_trait]
+impl EventProgress for EventMarks {
+    fn begun(&self) -> Vec<(PartitionId, FeedPosition)> {
+        let partitions = self.partitions.lock();
+        partitions.iter().map(|(partition, mark)| (*partition, mark.begun.max(mark.reached))).collect()
+    }
+
+    async fn told(&self, until: &[(PartitionId, FeedPosition)]) {
+        loop {
+            let moved = self.moved.notified();
+            tokio::pin!(moved);
+            // From here on nothing is missed.
+            moved.as_mut().enable();
+            if self.is_told(until) {
+                return;
+            }
+            moved.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_types::LogIndex;
+
+    const P: PartitionId = PartitionId(3);
+
+    fn at(index: u64) -> FeedPosition {
+        FeedPosition { index: LogIndex(index), ordinal: 1 }
+    }
+
+    fn is_told(marks: &EventMarks, until: FeedPosition) -> bool {
+        let until = [(P, until)];
+        let told = std::pin::pin!(EventProgress::told(marks, &until));
+        told.poll(&mut std::task::Context::from_waker(std::task::Waker::noop())).is_ready()
+    }
+
+    #[test]
+    fn what_another_node_tells_from_its_place_on_is_told_here_up_to_it() {
+        let (old, new) = (EventMarks::default(), EventMarks::default());
+        for marks in [&old, &new] {
+            marks.reached(P, at(5));
+            marks.told(P, at(5));
+        }
+        new.reached(P, at(9));
+        assert_eq!(EventProgress::begun(&new), [(P, at(9))], "before anybody is told: nobody may have wanted them");
+        new.begun(P, at(12));
+        assert_eq!(EventProgress::begun(&new), [(P, at(12))], "read ahead of the follower");
+        assert!(is_told(&old, at(5)) && !is_told(&old, at(9)));
+        old.reached(P, at(9));
+        old.through(P, FeedPosition::behind(LogIndex(9)));
+        assert!(!is_told(&old, at(9)), "known, and not told");
+        old.told(P, at(9));
+        assert!(is_told(&old, at(9)) && !is_told(&old, at(12)));
+    }
+
+    #[test]
+    fn where_nothing_happens_nobody_waits_for_an_event() {
+        let marks = EventMarks::default();
+        assert!(!is_told(&marks, at(0)), "nothing is known yet");
+        marks.reached(P, at(5));
+        marks.told(P, at(5));
+        marks.through(P, FeedPosition::behind(LogIndex(20)));
+        assert!(is_told(&marks, at(20)) && !is_told(&marks, at(21)));
+    }
+
+    #[tokio::test]
+    async fn who_waits_is_woken() {
+        let marks = EventMarks::default();
+        let until = [(P, at(1))];
+        let told = EventProgress::told(&marks, &until);
+        let (_, ()) = tokio::join!(told, async { marks.told(P, at(1)) });
+    }
+}

@@ -1,0 +1,79 @@
+//! A node with a data directory introduces itself before it takes part in its cluster again, and whenever its registration is
+//! held up: its directory may be a copy, an old one, or one that the others have given up. Why they object is decided by
+//! `cluster::Introduction`.
+
+use crate::{errors::StartError, peers::calls::PeerCalls};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rollcall_cluster::{Introduction, Objection};
+use rollcall_mesh::Mesh;
+use rollcall_raft::payload::{self, LIVENESS_FORMAT_VERSION};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::time::Instant;
+
+/// One member's answer is waited for this long.
+const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+/// Pause before the members are asked again whether another process still lives.
+const ASK_EVERY: Duration = Duration::from_millis(250);
+/// What an answer may have been under way, beside the time that it tells.
+const ON_THE_WAY: Duration = Duration::from_millis(500);
+
+/// This process as it introduces itself.
+pub(crate) struct Introducing {
+    pub(crate) mesh: Arc<Mesh>,
+    /// Where members were, or are to be found.
+    pub(crate) addresses: BTreeSet<String>,
+    pub(crate) introduction: Introduction,
+}
+
+impl Introducing {
+    /// Returns once no member that answers objects. Where another process of this directory lived a moment ago, it may have
+    /// died since; where it lives on, this one must not.
+    ///
+    /// # Errors
+    /// When this process must not take part.
+    pub(crate) async fn introduce(&self) -> Result<(), StartError> {
+        let begun = Instant::now();
+        loop {
+            match self.ask().await {
+                None => return Ok(()),
+                Some(Objection::InUse { heard_ms }) => {
+                    if begun.elapsed() > Duration::from_millis(heard_ms) + ON_THE_WAY {
+                        return Err(StartError::DirectoryInUse);
+                    }
+                }
+                Some(Objection::Departed) => return Err(StartError::Departed),
+                Some(Objection::Remade { cluster_id }) => return Err(StartError::ClusterRemade { cluster_id }),
+                Some(Objection::OldDirectory) => return Err(StartError::OldDirectory),
+            }
+            tokio::time::sleep(ASK_EVERY).await;
+        }
+    }
+
+    /// What weighs most of all that is objected. Members that are silent, or of an earlier release, object to nothing.
+    pub(crate) async fn ask(&self) -> Option<Objection> {
+        let request = Bytes::from(payload::encode_as(LIVENESS_FORMAT_VERSION, &self.introduction).ok()?);
+        let asked = self.addresses.iter().map(|address| self.mesh.join(address, request.clone(), ANSWER_WITHIN));
+        let answers = join_all(asked).await;
+        let said = |bytes: Bytes| payload::decode_up_to::<Option<Objection>>(LIVENESS_FORMAT_VERSION, &bytes).ok();
+        answers.into_iter().filter_map(|answer| said(answer.ok()?)?).min()
+    }
+}
+
+/// Answers a node that introduces itself; `None` where this is another request.
+pub(crate) fn answer(calls: &PeerCalls, request: &[u8]) -> Option<Result<Bytes, String>> {
+    let (LIVENESS_FORMAT_VERSION, body) = payload::version(request, LIVENESS_FORMAT_VERSION).ok()? else { return None };
+    let judge = || {
+        let introduction: Introduction = payload::decode_body(body).map_err(|e| e.to_string())?;
+        let groups = calls.replication()?.groups();
+        let acknowledged = groups.matched_by(introduction.node);
+        let applied = groups.cluster().replica().read();
+        let heard_ms = |owner| groups.living().heard_ago_ms_at_most(owner);
+        let objection = introduction.objection(&applied.state, heard_ms, &acknowledged);
+        if let Some(objection) = &objection {
+            tracing::info!(node = %introduction.node, ?objection, "a node that comes back is told to stay away");
+        }
+        payload::encode_as(LIVENESS_FORMAT_VERSION, &objection).map(Bytes::from).map_err(|e| e.to_string())
+    };
+    Some(judge())
+}

@@ -1,0 +1,10 @@
+//! How a node founds a cluster, joins one or comes back, and follows its members.
+
+pub(crate) mod formation;
+pub(crate) mod founding;
+pub(crate) mod introduction;
+pub(crate) mod joining;
+pub(crate) mod management;
+pub(crate) mod members;
+#[cfg(test)]
+mod stored_test;

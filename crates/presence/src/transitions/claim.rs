@@ -1,0 +1,132 @@
+//! Claim, release, kick, another keep-alive or session expiry: the numbered operations of nodes, and the answers to those that arrive once more.
+//!
+//! What does not belong here: numbering (`state.rs`), and what an ending entails (`ending.rs`).
+
+use crate::{
+    ClaimDetails, ConnectionFacts, Displaced, Operation, Outcome, PartitionState, Record, Refusal, Transition,
+    record::reason_of_takeover, transitions::ending::Successor,
+};
+use rollcall_types::{ClientId, DisconnectReason, Epoch, OperationNumber, Owner};
+
+/// What of a client no other account may take over, where accounts are bound.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Guarded {
+    /// Its connection alone: the rule of format versions 1 and 2.
+    Connection,
+    /// Its session as well, which another account would discard, with the will that waits.
+    Session,
+}
+
+impl PartitionState {
+    /// Applies an operation whose number is the next one.
+    pub(crate) fn apply_operation(&mut self, owner: Owner, number: OperationNumber, operation: Operation) -> Outcome {
+        match operation {
+            Operation::Claim(details) => self.claim(owner, number, *details, Guarded::Connection),
+            Operation::GuardedClaim(details) => self.claim(owner, number, *details, Guarded::Session),
+            Operation::Release { client_id, epoch, reason } => {
+                // Only the owner releases: nobody else can know that its connection ended.
+                self.end_current(&client_id, reason, |record| record.owner == owner && record.epoch == epoch)
+            }
+            Operation::Kick { client_id, epoch } => {
+                self.end_current(&client_id, DisconnectReason::Kicked, |record| epoch.is_none_or(|e| e == record.epoch))
+            }
+            Operation::ChangeKeepAlive { client_id, epoch, keep_alive_s } => {
+                match self.records.get_mut(client_id.as_str()).filter(|record| record.is_held_by(owner, epoch)) {
+                    Some(record) => {
+                        record.change_keep_alive(keep_alive_s);
+                        Outcome::Changed
+                    }
+                    None => Outcome::NotCurrent,
+                }
+            }
+            Operation::ChangeSessionExpiry { client_id, epoch, session_expiry_s } => {
+                let now = self.timeline.time;
+                let (records, mut endings) = self.endings();
+                let lives = |record: &&mut Record| record.online() || record.keeps_session(now);
+                match records.get_mut(client_id.as_str()).filter(|record| record.epoch == epoch).filter(lives) {
+                    Some(record) => {
+                        record.change_session_expiry(session_expiry_s);
+                        endings.session_ends_otherwise(&client_id, record);
+                        Outcome::Changed
+                    }
+                    None => Outcome::NotCurrent,
+                }
+            }
+        }
+    }
+
+    /// Answers an operation whose number was applied before; changes nothing.
+    pub(crate) fn answer_retry(&self, owner: Owner, number: OperationNumber, operation: &Operation) -> Outcome {
+        match operation {
+            Operation::Claim(details) | Operation::GuardedClaim(details) => {
+                let record = self.records.get(details.client_id.as_str());
+                let held = record.and_then(|r| r.answers_retry(owner, number).map(|displaced| (r.epoch, displaced)));
+                held.map_or(Outcome::ClaimedAndGone, |(epoch, displaced)| Outcome::Claimed { epoch, displaced })
+            }
+            Operation::Release { .. } | Operation::Kick { .. } => Outcome::NotCurrent,
+            // A claim that holds now held when this was applied.
+            Operation::ChangeKeepAlive { client_id, epoch, .. } => {
+                match self.records.get(client_id.as_str()).is_some_and(|record| record.is_held_by(owner, *epoch)) {
+                    true => Outcome::Changed,
+                    false => Outcome::NotCurrent,
+                }
+            }
+            Operation::ChangeSessionExpiry { client_id, epoch, session_expiry_s } => {
+                let stands = |record: &Record| record.epoch == *epoch && record.session_expiry_s() == *session_expiry_s;
+                match self.record(client_id.as_str()).is_some_and(stands) {
+                    true => Outcome::Changed,
+                    false => Outcome::NotCurrent,
+                }
+            }
+        }
+    }
+
+    fn claim(&mut self, owner: Owner, number: OperationNumber, details: ClaimDetails, guarded: Guarded) -> Outcome {
+        let now = self.timeline.time;
+        let (records, mut endings) = self.endings();
+        let mut displaced = None;
+        let mut prev_epoch = None;
+        let mut before = None;
+        if let Some(record) = records.get_mut(details.client_id.as_str()) {
+            prev_epoch = Some(record.epoch);
+            let is_guarded = record.online() || (guarded == Guarded::Session && record.keeps_session(now));
+            if is_guarded && details.bind_account && record.username() != details.username {
+                return Outcome::Refused(Refusal::OtherAccount);
+            }
+            if record.online() {
+                displaced = Some(Displaced { owner: record.owner, epoch: record.epoch });
+                let reason = reason_of_takeover(details.clean_start);
+                let successor = Successor::Connection { clean_start: details.clean_start };
+                endings.end(&details.client_id, record, reason, successor);
+            } else {
+                before = record.offline().filter(|_| guarded == Guarded::Session);
+                endings.settle_waiting_will(&details.client_id, record, details.clean_start);
+            }
+        }
+        self.last_epoch = Epoch(self.last_epoch.0.saturating_add(1));
+        let epoch = self.last_epoch;
+        let facts = ConnectionFacts::of(&details, self.timeline.time, prev_epoch);
+        self.timeline.record(&details.client_id, (epoch, owner), Transition::Connected, Some(&facts));
+        let (client_id, record) = Record::claimed(details, (epoch, owner, number), facts, displaced, before);
+        self.records.insert(client_id, record);
+        self.online = self.online.saturating_add(1);
+        Outcome::Claimed { epoch, displaced }
+    }
+
+    /// Ends the client's online claim if `concerns` says that it is the one meant.
+    fn end_current(
+        &mut self,
+        client_id: &ClientId,
+        reason: DisconnectReason,
+        concerns: impl FnOnce(&Record) -> bool,
+    ) -> Outcome {
+        let (records, mut endings) = self.endings();
+        match records.get_mut(client_id.as_str()) {
+            Some(record) if record.online() && concerns(record) => {
+                endings.end(client_id, record, reason, Successor::None);
+                Outcome::Ended { owner: record.owner, epoch: record.epoch }
+            }
+            _ => Outcome::NotCurrent,
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! What each command does to a partition.
+
+pub(crate) mod claim;
+pub(crate) mod ending;
+pub(crate) mod fence;
+pub(crate) mod forget;
+pub(crate) mod restore;
+pub(crate) mod will;

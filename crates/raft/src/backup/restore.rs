@@ -1,0 +1,258 @@
+//! What a partition takes over from a backup: parts under numbers, applied once each and in order, and only by a
+//! partition that has nothing of its own. And how states out of a backup become such parts.
+//!
+//! What does not belong here: what a client or a message of a backup is (`presence`, `retained`), and proposing the
+//! parts (`restore_client`).
+
+use crate::{Partition, config::RESTORE_PART_BYTES, payload, replica::Replicated as _};
+use rollcall_cluster::{ClusterState, RestoreStep, RestoredItem};
+use rollcall_presence::RestoredClient;
+use rollcall_retained::RestoredMessage;
+use rollcall_types::{BackupId, ClusterTime, Epoch};
+use serde::{Deserialize, Serialize};
+
+/// One part.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RestorePart {
+    /// Which backup.
+    pub backup: BackupId,
+    /// From 0, without a gap. The first one brings nothing: it asks whether the partition is empty.
+    pub number: u32,
+    /// Nothing comes behind it.
+    pub last: bool,
+    /// The last epoch that the partition had given out; 0 in the first part.
+    pub last_epoch: Epoch,
+    /// Some of the clients.
+    pub clients: Vec<RestoredClient>,
+    /// Some of the retained messages.
+    pub messages: Vec<RestoredMessage>,
+}
+
+/// What became of a part.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum RestoreOutcome {
+    /// The partition is so far.
+    At {
+        /// Number of the part that comes next.
+        next: u32,
+        /// Nothing comes any more.
+        done: bool,
+    },
+    /// The partition has, or had, clients or messages of its own.
+    NotEmpty,
+    /// It has taken over another backup, or a part of one.
+    OtherBackup,
+}
+
+/// How far a partition is with a backup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PartitionRestore {
+    backup: BackupId,
+    next: u32,
+    done: bool,
+}
+
+impl RestorePart {
+    /// The first part, which only asks.
+    #[must_use]
+    pub fn first(backup: BackupId) -> Self {
+        let (clients, messages) = (Vec::new(), Vec::new());
+        RestorePart { backup, number: 0, last: false, last_epoch: Epoch(0), clients, messages }
+    }
+}
+
+impl PartitionRestore {
+    /// Changes with each part that is applied.
+    pub(crate) fn next(&self) -> u32 {
+        self.next
+    }
+}
+
+impl Partition {
+    /// Applies the next part; one that was applied, or that comes too early, changes nothing.
+    pub(crate) fn restore(&mut self, at: ClusterTime, part: RestorePart) -> RestoreOutcome {
+        let is_empty = self.presence.is_untouched() && self.retained.is_empty();
+        let mut progress = match self.restored {
+            Some(progress) if progress.backup == part.backup => progress,
+            Some(_) if !is_empty => return RestoreOutcome::OtherBackup,
+            None if !is_empty => return RestoreOutcome::NotEmpty,
+            _ => PartitionRestore { backup: part.backup, next: 0, done: false },
+        };
+        if !progress.done && part.number == progress.next {
+            if part.number > 0 {
+                self.presence.restore(part.last_epoch, part.clients);
+                self.retained.restore(at, part.messages);
+            }
+            progress.next += 1;
+            progress.done = part.last;
+            self.restored = Some(progress);
+        }
+        RestoreOutcome::At { next: progress.next, done: progress.done }
+    }
+}
+
+/// The state of a partition out of a backup, as parts from the first to the last; and the cluster time it had.
+///
+/// # Errors
+/// A sentence when the bytes are no state.
+pub fn partition_parts(
+    backup: BackupId,
+    state: &[u8],
+) -> Result<(ClusterTime, impl Iterator<Item = RestorePart> + Send + use<>), String> {
+    let Partition { presence, retained, .. } = Partition::decode(state).map_err(|e| e.to_string())?;
+    let time = presence.time();
+    let (last_epoch, clients) = presence.into_restored();
+    let mut items = clients.map(Item::Client).chain(retained.into_restored().map(Item::Message)).peekable();
+    let mut number = 0;
+    let mut over = false;
+    let rest = std::iter::from_fn(move || {
+        if over {
+            return None;
+        }
+        number += 1;
+        let (mut clients, mut messages, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while bytes < RESTORE_PART_BYTES {
+            match items.next() {
+                Some(Item::Client(client)) => {
+                    bytes += size(&client);
+                    clients.push(client);
+                }
+                Some(Item::Message(message)) => {
+                    bytes += size(&message);
+                    messages.push(message);
+                }
+                None => break,
+            }
+        }
+        over = items.peek().is_none();
+        Some(RestorePart { backup, number, last: over, last_epoch, clients, messages })
+    });
+    Ok((time, std::iter::once(RestorePart::first(backup)).chain(rest)))
+}
+
+enum Item {
+    Client(RestoredClient),
+    Message(RestoredMessage),
+}
+
+/// The accounts out of a backup, as steps in order; and the cluster time it had.
+///
+/// # Errors
+/// A sentence when the bytes are no state.
+pub fn account_steps(
+    backup: BackupId,
+    state: &[u8],
+) -> Result<(ClusterTime, impl Iterator<Item = RestoreStep> + Send + use<>), String> {
+    let state = ClusterState::decode(state).map_err(|e| e.to_string())?;
+    let time = state.time();
+    Ok((time, in_steps(backup, state.into_restored())))
+}
+
+fn in_steps(backup: BackupId, mut items: impl Iterator<Item = RestoredItem>) -> impl Iterator<Item = RestoreStep> {
+    let mut number = 0;
+    std::iter::from_fn(move || {
+        let (mut some, mut bytes): (Vec<RestoredItem>, _) = (Vec::new(), 0);
+        while bytes < RESTORE_PART_BYTES
+            && let Some(item) = items.next()
+        {
+            bytes += size(&item);
+            some.push(item);
+        }
+        if some.is_empty() {
+            return None;
+        }
+        number += 1;
+        Some(RestoreStep::Accounts { backup, number: number - 1, items: some })
+    })
+}
+
+fn size(item: &impl Serialize) -> usize {
+    payload::encode(item).map_or(RESTORE_PART_BYTES, |bytes| bytes.len())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use crate::replica::partition::PartitionEntry;
+    use rollcall_cluster::{Role, User};
+    use rollcall_presence::{PartitionCommand, PartitionLimits};
+    use rollcall_retained::{RetainedBatch, RetainedCommand, RetainedLimits, RetainedOperation};
+    use rollcall_types::{Incarnation, LogIndex, Message, MessageProperties, NodeId, Owner, PartitionId, QoS};
+
+    const BACKUP: BackupId = BackupId([7; 16]);
+    const MESSAGE_BYTES: usize = 100_000;
+
+    fn empty() -> Partition {
+        Partition::new(PartitionId(0), PartitionLimits { feed_entries_max: 10, feed_age_ms_max: 1_000 })
+    }
+
+    /// Keeps so many messages.
+    fn keeping(messages: u64) -> Partition {
+        let mut state = empty();
+        for number in 1..=messages {
+            let message = Message {
+                topic: format!("t/{number}"),
+                payload: vec![1; MESSAGE_BYTES],
+                qos: QoS::AtMostOnce,
+                retain: true,
+                properties: MessageProperties::default(),
+            };
+            let source = Owner { node: NodeId(1), incarnation: Incarnation(1) };
+            let batch = RetainedBatch { source, number, operations: vec![RetainedOperation::Keep(Box::new(message))] };
+            let retained = RetainedCommand { limits: RetainedLimits::default(), batches: vec![batch] };
+            let presence = PartitionCommand { at: ClusterTime(number), batches: Vec::new(), housekeeping: Vec::new() };
+            state.apply(LogIndex(number), PartitionEntry { presence, retained, restore: None });
+        }
+        state
+    }
+
+    #[test]
+    fn a_large_state_comes_in_parts_of_a_bounded_size_and_nothing_is_lost_or_taken_twice() {
+        let old = keeping(20);
+        let (_, parts) = partition_parts(BACKUP, &old.encode().unwrap()).unwrap();
+        let parts: Vec<RestorePart> = parts.collect();
+        assert!(parts.len() > 4, "{}", parts.len());
+        let mut new = empty();
+        for (place, part) in parts.iter().enumerate() {
+            assert!(size(part) < RESTORE_PART_BYTES + 2 * MESSAGE_BYTES);
+            assert_eq!((part.number as usize, part.last), (place, place + 1 == parts.len()));
+            for _ in 0..2 {
+                let outcome = new.restore(ClusterTime(1), part.clone());
+                assert_eq!(outcome, RestoreOutcome::At { next: part.number + 1, done: part.last });
+            }
+        }
+        assert_eq!((new.retained.len(), new.retained.bytes()), (20, old.retained.bytes()));
+        // The same file gives the same parts: another node goes on where this one broke off.
+        let (_, again) = partition_parts(BACKUP, &old.encode().unwrap()).unwrap();
+        assert!(again.eq(parts));
+    }
+
+    #[test]
+    fn an_empty_state_has_a_last_part_too() {
+        let (_, parts) = partition_parts(BACKUP, &empty().encode().unwrap()).unwrap();
+        let lasts: Vec<bool> = parts.map(|part| part.last).collect();
+        assert_eq!(lasts, [false, true]);
+        let (_, mut steps) = account_steps(BACKUP, &ClusterState::default().encode().unwrap()).unwrap();
+        assert_eq!(steps.next(), None);
+        assert!(partition_parts(BACKUP, b"").is_err() && account_steps(BACKUP, b"\x09").is_err());
+    }
+
+    #[test]
+    fn accounts_come_in_steps_of_a_bounded_size() {
+        let users = (0..40).map(|number| User {
+            username: format!("u{number:02}"),
+            password_hash: "x".repeat(40_000),
+            role: Role::Client,
+        });
+        let items: Vec<RestoredItem> = users.map(RestoredItem::User).collect();
+        let steps: Vec<RestoreStep> = in_steps(BACKUP, items.clone().into_iter()).collect();
+        assert!(steps.len() > 2 && steps.iter().all(|step| size(step) < RESTORE_PART_BYTES + 100_000));
+        let told = steps.into_iter().enumerate().flat_map(|(place, step)| match step {
+            RestoreStep::Accounts { number, items, .. } if number as usize == place => items,
+            other => panic!("{other:?}"),
+        });
+        assert!(told.eq(items));
+    }
+}

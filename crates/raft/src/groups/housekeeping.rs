@@ -1,0 +1,232 @@
+//! What a partition's leader does without being asked, again and again: propose the fences that the cluster state
+//! has and the partition lacks, with room in the feed for what they end; fire the wills that are due; forget what nobody
+//! needs.
+//!
+//! Everything here is idempotent and may come late: a new leader simply starts over.
+
+use crate::{
+    config::{FEED_ROOM_KEPT_MS, FEED_ROOM_SPARE, HOUSEKEEPING_EVERY, HOUSEKEEPING_LIMIT, RESTORED_WILLS_WAIT_MS},
+    groups::{
+        Groups,
+        hosting::Hosted,
+        violations::{ClusterWatch, PartitionWatch},
+    },
+    metrics::{APPLIED_INDEX, MEMBERS, Metrics, RAFT_LEADER},
+    writes::proposer::ProposeAnswer,
+};
+use rollcall_cluster::ClusterState;
+use rollcall_presence::{Housekeeping, PartitionState};
+use rollcall_types::{ClusterTime, GroupId, Owner};
+use std::{ops::Bound, sync::Arc};
+use tokio_util::sync::CancellationToken;
+
+/// Tells where a group stands here.
+struct Gauges {
+    leader: metrics::Gauge,
+    applied: metrics::Gauge,
+}
+
+impl Gauges {
+    fn new(group: GroupId) -> Self {
+        let label = group.to_string();
+        Gauges {
+            leader: metrics::gauge!(RAFT_LEADER, "group" => label.clone()),
+            applied: metrics::gauge!(APPLIED_INDEX, "group" => label),
+        }
+    }
+
+    fn set(&self, leads: bool, applied: u64) {
+        self.leader.set(if leads { 1.0 } else { 0.0 });
+        #[allow(clippy::cast_precision_loss)]
+        self.applied.set(applied as f64);
+    }
+}
+
+/// Tells where the cluster group stands here, and whether its promises hold, until stopped. What else it needs is the
+/// controller's business.
+pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationToken) {
+    let gauges = Gauges::new(GroupId::CLUSTER);
+    let group = groups.cluster();
+    let mut changes = group.replica.watch();
+    let mut promises = ClusterWatch::default();
+    loop {
+        changes.borrow_and_update();
+        gauges.set(group.handle.is_leader(), group.replica.position().index);
+        count_members(&group.replica.read().state);
+        promises.look(&group.replica.read(), &group.handle.violations);
+        group.handle.commits();
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            _ = changes.changed() => {}
+            () = tokio::time::sleep(HOUSEKEEPING_EVERY) => {}
+        }
+    }
+}
+
+/// Every node tells, so that a member is missed that nobody scrapes any more. A drained one is down on purpose.
+fn count_members(state: &ClusterState) {
+    let alive = state.alive_incarnations().count();
+    let down = state.members().iter().filter(|(node, member)| member.alive().is_none() && !state.is_draining(**node));
+    #[allow(clippy::cast_precision_loss)] // at most 255
+    [("alive", alive), ("down", down.count())]
+        .into_iter()
+        .for_each(|(state, count)| metrics::gauge!(MEMBERS, "state" => state).set(count as f64));
+}
+
+/// Runs until stopped. Somebody must own it.
+pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<Hosted>, metrics: Metrics, stop: CancellationToken) {
+    let group = &hosted.group;
+    let gauges = Gauges::new(group.handle.id);
+    let mut cluster = groups.cluster().replica.watch();
+    let mut promises = PartitionWatch::new(&group.replica.read());
+    loop {
+        // A change of the cluster state may be a death: look at once.
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return gauges.set(false, group.replica.position().index),
+            _ = cluster.changed() => {}
+            () = tokio::time::sleep(HOUSEKEEPING_EVERY) => {}
+        }
+        let term = group.handle.leading_term();
+        gauges.set(term.is_some(), group.replica.position().index);
+        promises.look(&group.replica.read(), &group.handle.violations);
+        group.handle.commits();
+        if term.is_none() {
+            continue;
+        }
+        let (steps, expired) = {
+            let applied = group.replica.read();
+            let fences = missing_fences(&groups, &applied.state.presence);
+            let (now, keep_ms) = (group.replica.now(), groups.config().offline_record_keep_ms);
+            // First, so that the fences find room.
+            let bound = feed_bound(&applied.state.presence, &fences, groups.config().feed_entries_max, now)
+                .filter(|step| groups.writes(step.format_version()));
+            let mut steps: Vec<Housekeeping> = bound.into_iter().chain(fences).collect();
+            steps.extend(due(&applied.state.presence, now, keep_ms, wills_wait(&groups, now)));
+            // Expired retained messages go with any entry, be it an empty one.
+            let expired = applied.state.retained.next_expiry().is_some_and(|due| due <= group.replica.now());
+            (steps, expired)
+        };
+        if steps.is_empty() && !expired {
+            continue;
+        }
+        let fences = steps.iter().filter(|s| matches!(s, Housekeeping::Fence { .. })).count();
+        if let ProposeAnswer::Outcomes(_) = hosted.proposer.housekeep(steps).await {
+            metrics.fences.increment(fences as u64);
+        }
+    }
+}
+
+fn missing_fences(groups: &Groups, state: &PartitionState) -> Vec<Housekeeping> {
+    let cluster = groups.cluster().replica.read();
+    cluster
+        .state
+        .fences()
+        .filter(|(node, up_to)| state.fenced_up_to(*node).is_none_or(|fenced| fenced < *up_to))
+        .map(|(node, up_to)| Housekeeping::Fence { node, up_to })
+        .collect()
+}
+
+/// Another bound for the feed, where the present one does not do. The death of a node ends all its clients in one log entry:
+/// if these are many, the feed keeps them all beside what it held, until its readers had time to come to them. It never
+/// keeps more than `wanted` and the clients of one death.
+fn feed_bound(state: &PartitionState, fences: &[Housekeeping], wanted: u32, now: ClusterTime) -> Option<Housekeeping> {
+    let lost = if fences.is_empty() { 0 } else { ended_by(state, fences) };
+    let feed = state.feed();
+    let bound_to = |entries_max| Some(Housekeeping::BoundFeed { entries_max });
+    let room = wanted.saturating_add(lost).saturating_add(FEED_ROOM_SPARE);
+    // Fewer leave enough to whoever is behind.
+    if lost > wanted / 2 && room > feed.entries_max() {
+        return bound_to(room);
+    }
+    let settled = || feed.newest_beyond(wanted).is_none_or(|made| now.since(made) > FEED_ROOM_KEPT_MS);
+    let is_wide = feed.entries_max() > wanted && fences.is_empty() && settled();
+    if feed.entries_max() < wanted || is_wide { bound_to(wanted) } else { None }
+}
+
+/// How many clients these fences take offline. One pass over all records.
+fn ended_by(state: &PartitionState, fences: &[Housekeeping]) -> u32 {
+    let ends = |owner: Owner| {
+        let dead = |fence: &Housekeeping| matches!(fence, Housekeeping::Fence { node, up_to } if *node == owner.node && owner.incarnation <= *up_to);
+        fences.iter().any(dead)
+    };
+    let clients = state.clients_from(Bound::Unbounded);
+    let ended = clients.filter(|(_, record)| record.online() && ends(record.owner())).count();
+    u32::try_from(ended).unwrap_or(u32::MAX)
+}
+
+/// Whether wills that are due wait since nobody could hear of them: while a backup is restored, and a little longer.
+fn wills_wait(groups: &Groups, now: ClusterTime) -> bool {
+    let cluster = groups.cluster().replica.read();
+    let Some(restore) = cluster.state.restore() else { return false };
+    restore.completed_at().is_none_or(|at| now < at.plus_ms(RESTORED_WILLS_WAIT_MS))
+}
+
+fn due(state: &PartitionState, now: ClusterTime, keep_ms: u64, wills_wait: bool) -> Vec<Housekeeping> {
+    let mut steps = Vec::new();
+    if state.next_will_due().is_some_and(|due| due <= now) && !wills_wait {
+        steps.push(Housekeeping::FireWills { limit: HOUSEKEEPING_LIMIT });
+    }
+    if state.oldest_offline().is_some_and(|since| since.plus_ms(keep_ms) <= now) {
+        steps.push(Housekeeping::Forget { keep_ms, limit: HOUSEKEEPING_LIMIT });
+    }
+    steps
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use crate::writes::encoded_size::bare_claim;
+    use rollcall_presence::{Batch, Operation, PartitionCommand, PartitionLimits, Transition};
+    use rollcall_types::{ClientId, DisconnectReason, Incarnation, LogIndex, NodeId, OperationNumber, PartitionId};
+
+    const WANTED: u32 = 100;
+
+    fn step(state: &mut PartitionState, at: u64, housekeeping: Vec<Housekeeping>) {
+        let index = LogIndex(state.applied_index().0 + 1);
+        state.apply(index, PartitionCommand { at: ClusterTime(at), batches: Vec::new(), housekeeping });
+    }
+
+    fn connect(state: &mut PartitionState, node: u64, clients: u64) {
+        let owner = Owner { node: NodeId(node), incarnation: Incarnation(1) };
+        let operations = (0..clients).map(|number| {
+            let client_id = ClientId::new(&format!("{node}-{number}")).unwrap();
+            Operation::Claim(Box::new(rollcall_presence::ClaimDetails { client_id, ..bare_claim() }))
+        });
+        let batches = vec![Batch { owner, first: OperationNumber(1), operations: operations.collect() }];
+        let index = LogIndex(state.applied_index().0 + 1);
+        state.apply(index, PartitionCommand { at: ClusterTime(1000), batches, housekeeping: Vec::new() });
+    }
+
+    #[test]
+    fn whoever_was_up_to_date_reads_the_end_of_every_client_of_a_dead_node_however_many_there_were() {
+        let limits = PartitionLimits { feed_entries_max: WANTED, feed_age_ms_max: u64::MAX };
+        let mut state = PartitionState::new(PartitionId(0), limits);
+        connect(&mut state, 1, 1000);
+        connect(&mut state, 2, 10);
+        let read_up_to = state.feed().last_position();
+        let fence = vec![Housekeeping::Fence { node: NodeId(1), up_to: Incarnation(1) }];
+        let bound = feed_bound(&state, &fence, WANTED, state.time()).unwrap();
+        step(&mut state, 2000, [vec![bound], fence.clone()].concat());
+        // What comes right behind takes no room from it.
+        let few = vec![Housekeeping::Fence { node: NodeId(2), up_to: Incarnation(1) }];
+        assert_eq!(feed_bound(&state, &few, WANTED, state.time()), None, "enough for so few");
+        step(&mut state, 2001, few);
+        let told = state.feed().after(read_up_to, usize::MAX).unwrap();
+        assert_eq!(told.len(), 1010);
+        assert!(told.iter().all(|entry| entry.transition == Transition::Disconnected(DisconnectReason::NodeLost)));
+
+        // Its readers have time; then it is as long as wanted again.
+        let later = |ms| ClusterTime(2001 + ms);
+        assert_eq!(feed_bound(&state, &[], WANTED, later(FEED_ROOM_KEPT_MS - 1)), None);
+        let bound = feed_bound(&state, &[], WANTED, later(FEED_ROOM_KEPT_MS + 1)).unwrap();
+        step(&mut state, 3000, vec![bound]);
+        assert_eq!(state.feed().len(), 100);
+        assert_eq!(feed_bound(&state, &[], WANTED, later(FEED_ROOM_KEPT_MS * 2)), None);
+        // Another wish of whoever leads is followed.
+        assert_eq!(feed_bound(&state, &[], 200, later(0)), Some(Housekeeping::BoundFeed { entries_max: 200 }));
+    }
+}

@@ -1,0 +1,78 @@
+//! Giving leadership up: before a planned stop, and while no majority is heard.
+//!
+//! Followers elect nobody while a leader's appends arrive, even where none of their answers reaches it in time. Such a leader
+//! holds its appends back: the others elect, or it hears them again and goes on. openraft's own check holds back heartbeats
+//! alone, and takes a slow disk for silence.
+
+use crate::{
+    config::{READ_TRY, RESIGN_LAG_MAX, RESIGN_WITHIN, RETRY_PAUSE},
+    groups::{Groups, group::GroupHandle, quorum::is_quorum},
+    reads::term_check,
+};
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use rollcall_types::NodeId;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// Mutes the groups that are led here for as long as no majority answers. Never ends.
+pub(crate) async fn check_quorums(groups: Arc<Groups>) {
+    loop {
+        tokio::time::sleep(READ_TRY).await;
+        join_all(groups.handles().iter().map(|handle| check_quorum(&groups, handle))).await;
+    }
+}
+
+async fn check_quorum(groups: &Groups, handle: &GroupHandle) {
+    let muted = match handle.leading_term() {
+        Some(term) if !handle.is_acknowledged_by_quorum() && !hears_quorum(groups, handle).await => Some(term),
+        _ => None,
+    };
+    if handle.outbound.mute(muted) && muted.is_some() {
+        tracing::info!(group = %handle.id, "no majority answers this leader in time: the others may elect");
+    }
+}
+
+/// Any answer counts: it needs no disk, and a voter with a later term has to get the append that deposes this leader.
+async fn hears_quorum(groups: &Groups, handle: &GroupHandle) -> bool {
+    let (voters, no_terms) = (handle.voter_sets(), BTreeMap::new());
+    let mut answers: FuturesUnordered<_> =
+        other_voters(handle).into_iter().map(|peer| term_check::ask(groups, peer, &no_terms)).collect();
+    let mut heard = BTreeSet::from([groups.me()]);
+    while !is_quorum(&voters, &heard) {
+        let Some((peer, reply)) = answers.next().await else { return false };
+        heard.extend(reply.map(|_| peer));
+    }
+    true
+}
+
+/// Hands over all that is led here, and waits until others lead: the requests must leave, and this node's vote may be needed.
+pub(crate) async fn resign(groups: &Groups) {
+    let handles = groups.handles();
+    let all = join_all(handles.iter().filter(|handle| handle.is_leader()).map(|handle| hand_over(groups, handle)));
+    if tokio::time::timeout(RESIGN_WITHIN, all).await.is_err() {
+        tracing::info!("not every group has found another leader; the others elect one");
+    }
+}
+
+async fn hand_over(groups: &Groups, handle: &GroupHandle) {
+    let mut requested = false;
+    while handle.leader().is_none_or(|leader| leader == groups.me()) {
+        let mut successors: Vec<NodeId> =
+            other_voters(handle).into_iter().filter(|peer| groups.mesh().is_reached(*peer)).collect();
+        if successors.is_empty() {
+            return;
+        }
+        // One that serves nobody may be stopping as well.
+        successors.sort_by_cached_key(|peer| !groups.serves(*peer));
+        for peer in successors {
+            requested = requested || handle.transfer_leadership(peer, RESIGN_LAG_MAX).await;
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+fn other_voters(handle: &GroupHandle) -> BTreeSet<NodeId> {
+    handle.voter_sets().into_iter().flatten().filter(|voter| *voter != handle.me).collect()
+}

@@ -1,0 +1,288 @@
+//! Larger questions as this node answers them: split by partition, asked side by side, put together again. All of it or
+//! an error.
+
+use crate::{
+    config::{BATCH_IDS_APART, BATCH_IDS_MAX, CLIENTS_PER_PAGE_MAX, UNANSWERED_PAUSE},
+    groups::Groups,
+    reads::{
+        presence_reads::{Look, PresenceReads, Seen, SeenWhat},
+        reader::Reader,
+        waiters::Waiters,
+    },
+};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use rollcall_contracts::{
+    ClientsPage, ClientsQuestion, KnownClient, ListedClient, PresenceAnswer, PresenceQueries, StatusAnswer, StatusError,
+};
+use rollcall_presence::{ClientFacts, ClientFilter, ClientPage, Offline, OwedWill};
+use rollcall_types::{ClientId, NodeId, NodeName, PartitionId, partition_of};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::{task::JoinSet, time::Instant};
+use tokio_util::sync::CancellationToken;
+
+/// A page is asked of each partition whole up to here: nothing is saved by less.
+const SHARE_MIN: usize = 64;
+
+/// What each partition is asked.
+type Looks = BTreeMap<PartitionId, Look>;
+
+/// Implements [`PresenceQueries`] over the groups.
+pub struct Queries {
+    groups: Arc<Groups>,
+    reader: Arc<Reader>,
+    reads: PresenceReads,
+    waiters: Arc<Waiters>,
+    stop: CancellationToken,
+}
+
+impl Queries {
+    pub(crate) fn new(groups: Arc<Groups>, reader: Arc<Reader>, stop: CancellationToken) -> Self {
+        let reads = PresenceReads { groups: Arc::clone(&groups), reader: Arc::clone(&reader) };
+        let waiters = Arc::new(Waiters::new(Arc::clone(&groups)));
+        Queries { groups, reader, reads, waiters, stop }
+    }
+
+    /// Whom the feeds wake.
+    pub(crate) fn waiters(&self) -> &Arc<Waiters> {
+        &self.waiters
+    }
+
+    pub(crate) async fn answer_peer(&self, partition: PartitionId, request: &[u8]) -> Result<Bytes, String> {
+        self.reads.answer_peer(partition, request).await
+    }
+
+    fn known(&self, facts: ClientFacts, last_end: Option<Offline>) -> KnownClient {
+        let node = facts.node.and_then(|node| self.groups.name_of(node));
+        KnownClient { facts, node, last_end }
+    }
+
+    fn node_named(&self, name: &NodeName) -> Option<NodeId> {
+        self.groups.topology().names.iter().find(|(_, known)| *known == name).map(|(node, _)| *node)
+    }
+}
+
+/// How many clients each partition is asked for, so that together they give a page of so many. The hash spreads ids evenly: five
+/// standard deviations more than the mean are enough, and where they once are not, the page is shorter and goes on.
+fn share_of_page(limit: usize, partitions: usize) -> usize {
+    let mean = limit.div_ceil(partitions.max(1));
+    (mean + 5 * mean.isqrt()).max(SHARE_MIN).min(limit)
+}
+
+/// Asks all side by side; the first that cannot answer ends it.
+async fn ask_all(reads: PresenceReads, looks: Looks) -> Result<BTreeMap<PartitionId, Seen>, StatusError> {
+    let reads = &reads;
+    let ask = |(partition, look)| async move { Ok((partition, reads.ask(partition, look).await?)) };
+    Ok(try_join_all(looks.into_iter().map(ask)).await?.into_iter().collect())
+}
+
+/// The same with a task for each, for looks that take more time than the way there.
+async fn ask_each(reads: PresenceReads, looks: Looks) -> Result<BTreeMap<PartitionId, Seen>, StatusError> {
+    let mut asking = JoinSet::new();
+    for (partition, look) in looks {
+        let reads = reads.clone();
+        asking.spawn(async move { (partition, reads.ask(partition, look).await) });
+    }
+    let mut seen = BTreeMap::new();
+    while let Some(ended) = asking.join_next().await {
+        let (partition, answer) = ended.map_err(|_| StatusError::NotReady)?;
+        seen.insert(partition, answer?);
+    }
+    Ok(seen)
+}
+
+/// Does this on the runtime's threads, and ends it where nobody waits any more. Who asks may have a thread of its own, which is
+/// costly to wake: so it is woken once, at the end.
+async fn apart<T: Send + 'static>(
+    all: impl Future<Output = Result<T, StatusError>> + Send + 'static,
+) -> Result<T, StatusError> {
+    let mut waiting = JoinSet::new();
+    waiting.spawn(all);
+    waiting.join_next().await.and_then(Result::ok).ok_or(StatusError::NotReady)?
+}
+
+/// The answers of a batch in the order asked, out of those of the partitions, each in the order in which it was asked.
+/// `None` when one is missing.
+fn in_order(
+    partitions: &[PartitionId],
+    seen: BTreeMap<PartitionId, Seen>,
+    name_of: impl Fn(NodeId) -> Option<NodeName>,
+) -> Option<Vec<StatusAnswer>> {
+    // By their numbers: a map would be searched for every id.
+    let mut answers = Vec::new();
+    answers.resize_with(seen.last_key_value().map_or(0, |(last, _)| usize::from(last.0) + 1), || None);
+    for (partition, Seen { index, what }) in seen {
+        let SeenWhat::Statuses(statuses) = what else { return None };
+        answers[usize::from(partition.0)] = Some((index, statuses.into_iter()));
+    }
+    let mut ordered = Vec::with_capacity(partitions.len());
+    for partition in partitions {
+        let (index, statuses) = answers.get_mut(usize::from(partition.0))?.as_mut()?;
+        let status = statuses.next()?;
+        ordered.push(StatusAnswer {
+            online: status.online,
+            partition: *partition,
+            index: *index,
+            epoch: status.epoch,
+            node: status.node.and_then(&name_of),
+        });
+    }
+    Some(ordered)
+}
+
+#[async_trait]
+impl PresenceQueries for Queries {
+    async fn statuses(&self, client_ids: Vec<ClientId>) -> Result<Vec<StatusAnswer>, StatusError> {
+        if client_ids.len() > BATCH_IDS_MAX {
+            return Err(StatusError::Busy);
+        }
+        let count = self.groups.topology().partitions;
+        let partitions: Vec<PartitionId> = client_ids.iter().map(|id| partition_of(id.as_str(), count)).collect();
+        let mut ids = vec![Vec::new(); usize::from(count)];
+        for (partition, client_id) in partitions.iter().zip(client_ids) {
+            ids.get_mut(usize::from(partition.0)).ok_or(StatusError::NotReady)?.push(client_id);
+        }
+        let asked = (0..).map(PartitionId).zip(ids).filter(|(_, ids)| !ids.is_empty());
+        let looks = asked.map(|(partition, ids)| (partition, Look::Statuses(ids))).collect();
+        let many = partitions.len() >= BATCH_IDS_APART;
+        let all = ask_all(self.reads.clone(), looks);
+        let seen = if many { apart(all).await? } else { all.await? };
+        let topology = self.groups.topology();
+        in_order(&partitions, seen, |node| topology.names.get(&node).cloned()).ok_or(StatusError::NoQuorum)
+    }
+
+    async fn presence(&self, client_id: ClientId) -> Result<PresenceAnswer, StatusError> {
+        let partition = self.groups.partition_of(&client_id);
+        let seen = self.reads.ask(partition, Look::Client(client_id)).await?;
+        let SeenWhat::Client(client) = seen.what else { return Err(StatusError::NoQuorum) };
+        let client = client.map(|(facts, last_end)| self.known(facts, last_end));
+        let lease_ms = self.groups.cluster().replica().read().state.granted_lease_ms();
+        Ok(PresenceAnswer { partition, index: seen.index, lease_ms, client })
+    }
+
+    async fn will(&self, client_id: ClientId) -> Result<Option<OwedWill>, StatusError> {
+        let partition = self.groups.partition_of(&client_id);
+        let seen = self.reads.ask(partition, Look::Will(client_id)).await?;
+        let SeenWhat::Will(will) = seen.what else { return Err(StatusError::NoQuorum) };
+        Ok(will)
+    }
+
+    async fn clients(&self, question: ClientsQuestion) -> Result<ClientsPage, StatusError> {
+        let limit = question.limit.clamp(1, CLIENTS_PER_PAGE_MAX);
+        let node = match &question.node {
+            // Nobody is online on a node that is not there.
+            Some(name) => match self.node_named(name) {
+                Some(node) => Some(node),
+                None => return Ok(ClientsPage::default()),
+            },
+            None => None,
+        };
+        let filter = ClientFilter {
+            prefix: question.prefix,
+            node,
+            username: question.username,
+            online: question.online,
+            since: question.since,
+        };
+        let count = self.groups.topology().partitions;
+        let share = share_of_page(limit, usize::from(count));
+        let look = Look::Page { filter, from: question.from, limit: u32::try_from(share).unwrap_or(u32::MAX) };
+        let partitions = (0..count).map(PartitionId);
+        let looks = partitions.map(|partition| (partition, look.clone())).collect();
+        let seen = apart(ask_each(self.reads.clone(), looks)).await?;
+        let mut parts = Vec::with_capacity(seen.len());
+        let mut read_at = BTreeMap::new();
+        for (partition, Seen { index, what }) in seen {
+            let SeenWhat::Page(part) = what else { return Err(StatusError::NoQuorum) };
+            read_at.insert(partition, index);
+            parts.push(part);
+        }
+        let page = ClientPage::merged(parts, limit);
+        let listed = |facts: ClientFacts| {
+            let partition = self.groups.partition_of(&facts.client_id);
+            let last_end = facts.offline();
+            Some(ListedClient { index: *read_at.get(&partition)?, partition, client: self.known(facts, last_end) })
+        };
+        let clients = page.clients.into_iter().map(listed).collect::<Option<_>>().ok_or(StatusError::NoQuorum)?;
+        Ok(ClientsPage { clients, next: page.next })
+    }
+
+    async fn status_when(
+        &self,
+        client_id: ClientId,
+        online: bool,
+        within: Duration,
+    ) -> Result<StatusAnswer, StatusError> {
+        let until = Instant::now() + within;
+        // Entered before the first look: what changes after that look wakes.
+        let mut waiting = self.waiters.enter(&client_id);
+        loop {
+            let is_last = Instant::now() >= until;
+            let answer = self.reader.status(client_id.clone()).await;
+            let again = match &answer {
+                Ok(known) if known.online == online || Instant::now() >= until => return answer,
+                Ok(_) => until,
+                // An election may be over before the deadline.
+                Err(_) if !is_last => until.min(Instant::now() + UNANSWERED_PAUSE),
+                Err(_) => return answer,
+            };
+            tokio::select! {
+                biased;
+                () = self.stop.cancelled() => return Err(StatusError::NotReady),
+                // Whether it was woken or the time is over: the next answer has a read point of its own.
+                _ = tokio::time::timeout_at(again, waiting.woken()) => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use crate::reads::presence_reads::SeenStatus;
+    use rollcall_types::{Epoch, LogIndex};
+
+    fn seen(index: u64, epochs: &[u64]) -> Seen {
+        let status = |epoch: &u64| SeenStatus { online: true, epoch: Some(Epoch(*epoch)), node: Some(NodeId(*epoch)) };
+        Seen { index: LogIndex(index), what: SeenWhat::Statuses(epochs.iter().map(status).collect()) }
+    }
+
+    #[test]
+    fn the_answers_of_a_batch_stand_in_the_order_asked() {
+        let partitions = [PartitionId(1), PartitionId(0), PartitionId(1), PartitionId(1)];
+        let answers = || BTreeMap::from([(PartitionId(0), seen(7, &[10])), (PartitionId(1), seen(9, &[20, 21, 22]))]);
+        let name = |node: NodeId| (node.0 != 21).then(|| NodeName(format!("n{}", node.0)));
+        let ordered = in_order(&partitions, answers(), name).unwrap();
+        let told: Vec<_> = ordered.iter().map(|a| (a.partition.0, a.index.0, a.epoch.unwrap().0)).collect();
+        assert_eq!(told, [(1, 9, 20), (0, 7, 10), (1, 9, 21), (1, 9, 22)]);
+        assert_eq!(ordered[0].node, Some(NodeName("n20".into())));
+        assert_eq!(ordered[2].node, None);
+    }
+
+    #[test]
+    fn pages_are_full_though_no_partition_is_asked_for_a_whole_one() {
+        let ids: Vec<String> = (0..50_000).map(|number| format!("VIN{number:07}")).collect();
+        for (limit, partitions) in [(1000, 6), (1000, 16), (100, 6), (1000, 1)] {
+            let share = share_of_page(limit, usize::from(partitions));
+            for page in ids.chunks(limit) {
+                let mut from = BTreeMap::<_, usize>::new();
+                page.iter().for_each(|id| *from.entry(partition_of(id, partitions)).or_default() += 1);
+                assert!(from.values().all(|count| *count <= share), "{limit} of {partitions}: {from:?}, not {share}");
+            }
+        }
+        assert_eq!((share_of_page(1, 6), share_of_page(64, 6), share_of_page(1000, 1)), (1, 64, 1000));
+        assert!(share_of_page(1000, 6) < 250);
+    }
+
+    #[test]
+    fn a_batch_with_a_missing_answer_is_no_answer() {
+        let partitions = [PartitionId(0), PartitionId(1)];
+        let name = |_| None;
+        assert!(in_order(&partitions, BTreeMap::from([(PartitionId(0), seen(7, &[10]))]), name).is_none());
+        let short = BTreeMap::from([(PartitionId(0), seen(7, &[10])), (PartitionId(1), seen(9, &[]))]);
+        assert!(in_order(&partitions, short, name).is_none());
+    }
+}

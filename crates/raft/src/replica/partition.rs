@@ -1,0 +1,150 @@
+//! What one partition's group replicates: who holds which client id, and the retained messages, side by side in one log
+//! and one snapshot.
+//!
+//! Retained messages came later, so they stand behind the presence part wherever something is stored or sent: bytes
+//! without them are read as ever, and written as ever while there is nothing retained.
+
+use crate::{
+    backup::restore::{PartitionRestore, RestoreOutcome, RestorePart},
+    payload::{
+        self, BACKUP_FORMAT_VERSION, COMMAND_FORMAT_VERSION, FORMAT_VERSION, PARTITION_FORMAT_VERSION, PayloadError,
+        REAL_TIME_FORMAT_VERSION,
+    },
+    replica::Replicated,
+};
+use rollcall_presence::{Outcome, PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1};
+use rollcall_retained::{RetainedCommand, RetainedOutcome, RetainedState};
+use rollcall_types::{ClusterTime, LogIndex, PartitionId, RealTime};
+
+/// The state of one partition.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Partition {
+    /// Who holds which client id.
+    pub presence: PartitionState,
+    /// The retained messages of its topics.
+    pub retained: RetainedState,
+    /// How far it is with a backup, where it ever was given one.
+    pub restored: Option<PartitionRestore>,
+}
+
+/// One log entry of a partition.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PartitionEntry {
+    /// Claims, releases, housekeeping; and the time.
+    pub presence: PartitionCommand,
+    /// Retained messages.
+    pub retained: RetainedCommand,
+    /// A part of a backup.
+    pub restore: Option<RestorePart>,
+}
+
+/// What the proposers of one log entry hear.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PartitionOutcome {
+    /// For each presence batch an outcome for each operation.
+    pub presence: Vec<Vec<Outcome>>,
+    /// The same for each batch of retained messages.
+    pub retained: Vec<Vec<RetainedOutcome>>,
+    /// What became of the part of a backup, if there was one.
+    pub restore: Option<RestoreOutcome>,
+}
+
+impl Partition {
+    /// Before the first log entry.
+    #[must_use]
+    pub fn new(partition: PartitionId, limits: PartitionLimits) -> Partition {
+        let presence = PartitionState::new(partition, limits);
+        Partition { presence, retained: RetainedState::default(), restored: None }
+    }
+}
+
+impl PartitionEntry {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, PayloadError> {
+        let retained = !self.retained.batches.is_empty();
+        let of_restore = if self.restore.is_some() { BACKUP_FORMAT_VERSION } else { FORMAT_VERSION };
+        let version = self.presence.format_version().max(of_restore);
+        payload::encode_with_tails(version, &self.presence, (retained, &self.retained), self.restore.as_ref())
+    }
+}
+
+/// The oldest version that can say all of these outcomes.
+pub(crate) fn version_of_outcomes<'a>(outcomes: impl IntoIterator<Item = &'a Outcome>) -> u8 {
+    outcomes.into_iter().map(Outcome::format_version).max().unwrap_or(FORMAT_VERSION)
+}
+
+impl PartitionOutcome {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, PayloadError> {
+        let body = payload::version(bytes, COMMAND_FORMAT_VERSION)?.1;
+        let (presence, retained, restore) = payload::decode_body_with_tails(body)?;
+        Ok(PartitionOutcome { presence, retained: retained.unwrap_or_default(), restore })
+    }
+}
+
+impl Replicated for Partition {
+    type Command = PartitionEntry;
+    type Outcome = PartitionOutcome;
+
+    fn time(&self) -> ClusterTime {
+        self.presence.time()
+    }
+
+    fn real_time(&self) -> &RealTime {
+        self.presence.real_time()
+    }
+
+    /// Presence first: a node that the same entry fences keeps nothing any more. A backup comes last: whether there is
+    /// room for it is decided when nobody else can bring anything.
+    fn apply(&mut self, index: LogIndex, entry: PartitionEntry) -> PartitionOutcome {
+        let presence = self.presence.apply(index, entry.presence);
+        let at = self.presence.time();
+        let retained = self.retained.apply(at, entry.retained, |source| self.presence.is_fenced(source));
+        let restore = entry.restore.map(|part| self.restore(at, part));
+        PartitionOutcome { presence, retained, restore }
+    }
+
+    fn encode(&self) -> Result<Vec<u8>, PayloadError> {
+        let retained = (!self.retained.is_untouched(), &self.retained);
+        if !self.presence.real_time().is_unused() {
+            let whole = (&self.presence, &self.retained, &self.restored, self.presence.real_time());
+            return payload::encode_as(REAL_TIME_FORMAT_VERSION, &whole);
+        }
+        let of_restore = if self.restored.is_some() { BACKUP_FORMAT_VERSION } else { FORMAT_VERSION };
+        let version = self.presence.format_version().max(of_restore);
+        payload::encode_with_tails(version, &self.presence, retained, self.restored.as_ref())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, PayloadError> {
+        let (presence, retained, restored) = match payload::version(bytes, PARTITION_FORMAT_VERSION)? {
+            (1, body) => {
+                let (presence, retained) = payload::decode_body_with_tail::<PartitionStateV1, _>(body)?;
+                (presence.into(), retained, None)
+            }
+            (REAL_TIME_FORMAT_VERSION.., body) => {
+                let (presence, retained, restored, real_time) =
+                    payload::decode_body::<(PartitionState, _, _, _)>(body)?;
+                (presence.with_real_time(real_time), Some(retained), restored)
+            }
+            (_, body) => payload::decode_body_with_tails::<PartitionState, _, _>(body)?,
+        };
+        Ok(Partition {
+            presence: presence.sharing_facts().recalling_displaced(),
+            retained: retained.unwrap_or_default(),
+            restored,
+        })
+    }
+
+    fn decode_command(bytes: &[u8]) -> Result<PartitionEntry, PayloadError> {
+        let body = payload::version(bytes, COMMAND_FORMAT_VERSION)?.1;
+        let (presence, retained, restore) = payload::decode_body_with_tails(body)?;
+        Ok(PartitionEntry { presence, retained: retained.unwrap_or_default(), restore })
+    }
+
+    fn encode_outcome(outcome: &PartitionOutcome) -> Result<Vec<u8>, PayloadError> {
+        let retained = (!outcome.retained.is_empty(), &outcome.retained);
+        let version = match outcome.restore {
+            Some(_) => BACKUP_FORMAT_VERSION,
+            None => version_of_outcomes(outcome.presence.iter().flatten()),
+        };
+        payload::encode_with_tails(version, &outcome.presence, retained, outcome.restore.as_ref())
+    }
+}

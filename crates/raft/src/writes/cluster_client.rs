@@ -1,0 +1,230 @@
+//! Changes of the cluster state, from any node: proposed at the cluster group's leader.
+
+use crate::{
+    config::{FORWARD_HOPS_MAX, PROPOSE_TRY, RETRY_PAUSE},
+    groups::Groups,
+    payload::{self, CLUSTER_FORMAT_VERSION, FORMAT_VERSION_READ_BY_ALL, PayloadError},
+    replica::Replicated,
+    writes::proposer::{ProposeAnswer, write, write_in_term},
+};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use prost::Message as _;
+use rollcall_cluster::{ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, ClusterState};
+use rollcall_proto::{Kind, ProposeReply, ProposeRequest, propose_reply};
+use rollcall_types::{GroupId, Incarnation, NodeId, Owner};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::time::Instant;
+
+/// Proposes changes of the cluster state.
+pub struct ClusterClient {
+    groups: Arc<Groups>,
+    /// What the members read, as they told this node while it led: the newest format version by incarnation.
+    reads: Mutex<BTreeMap<NodeId, (Incarnation, u8)>>,
+}
+
+/// Why a change has no outcome.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ChangeError {
+    /// No quorum answered in time. Whether it was applied is unknown.
+    #[error("the cluster group did not answer in time")]
+    Unavailable,
+}
+
+/// One try at one node.
+enum Tried {
+    Outcome(ClusterOutcome),
+    Elsewhere(NodeId),
+    Unavailable,
+}
+
+impl ClusterClient {
+    pub(crate) fn new(groups: Arc<Groups>) -> Self {
+        ClusterClient { groups, reads: Mutex::default() }
+    }
+
+    /// Notes the newest format version of changes that a member reads; 0 where it does not say.
+    pub fn member_reads(&self, member: Owner, version: u32) {
+        let version = u8::try_from(version).unwrap_or(u8::MAX).max(FORMAT_VERSION_READ_BY_ALL);
+        self.reads.lock().insert(member.node, (member.incarnation, version));
+    }
+
+    /// Whether all who serve could read a change of this format version; `None` until each has told.
+    fn is_read_by_all(&self, version: u8) -> Option<bool> {
+        let applied = self.groups.cluster().replica.read();
+        if version <= applied.state.format_version_in_use() {
+            return Some(true);
+        }
+        let others = applied.state.alive_incarnations().filter(|(node, _)| *node != self.groups.me());
+        is_read_by(others, version, &self.reads.lock())
+    }
+
+    /// Whether changes of this format version may be proposed: all who serve read them, and no way back is to be kept open.
+    #[must_use]
+    pub fn writes(&self, version: u8) -> bool {
+        version <= self.groups.config().format_version_max && self.is_read_by_all(version) == Some(true)
+    }
+
+    /// The newest format version of changes that all who serve read, as far as they have told this node while it led.
+    #[must_use]
+    pub fn read_by_all(&self) -> u8 {
+        let newer = (FORMAT_VERSION_READ_BY_ALL..=CLUSTER_FORMAT_VERSION).rev();
+        newer
+            .into_iter()
+            .find(|version| self.is_read_by_all(*version) == Some(true))
+            .unwrap_or(FORMAT_VERSION_READ_BY_ALL)
+    }
+
+    /// Proposes a change and waits for its outcome. Every change is idempotent or harmless when repeated, so a try
+    /// whose outcome is unknown is repeated until the deadline.
+    ///
+    /// # Errors
+    /// When the deadline passes.
+    pub fn change<'a>(
+        &'a self,
+        change: &'a ClusterChange,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<ClusterOutcome, ChangeError>> {
+        Box::pin(async move {
+            let until = Instant::now() + deadline;
+            let mut target = None;
+            while Instant::now() < until {
+                let to = target.take().or_else(|| self.groups.whom_to_ask(GroupId::CLUSTER));
+                let tried = match to {
+                    None => Tried::Unavailable,
+                    Some(to) if to == self.groups.me() => self.propose_here(change.clone()).await,
+                    Some(to) => self.propose_there(to, change, until).await,
+                };
+                match tried {
+                    Tried::Outcome(outcome) => return Ok(outcome),
+                    Tried::Elsewhere(leader) if Some(leader) != to => target = Some(leader),
+                    Tried::Elsewhere(_) | Tried::Unavailable => tokio::time::sleep(RETRY_PAUSE).await,
+                }
+            }
+            Err(ChangeError::Unavailable)
+        })
+    }
+
+    /// Proposes a change at this node as the leader of this very term, and nowhere else.
+    ///
+    /// # Errors
+    /// When this node does not lead in that term, or no quorum answered in time.
+    pub fn change_in_term(
+        &self,
+        change: ClusterChange,
+        term: u64,
+        deadline: Duration,
+    ) -> BoxFuture<'_, Result<ClusterOutcome, ChangeError>> {
+        Box::pin(async move {
+            let group = self.groups.cluster();
+            let at = group.replica.now();
+            let bytes = encode_command(ClusterCommand { at, change }).map_err(|_| ChangeError::Unavailable)?;
+            let written = tokio::time::timeout(deadline, write_in_term(&group.handle, bytes, term)).await;
+            let reply = written.ok().and_then(Result::ok).ok_or(ChangeError::Unavailable)?;
+            decode_outcome(&reply).map_err(|_| ChangeError::Unavailable)
+        })
+    }
+
+    async fn propose_here(&self, change: ClusterChange) -> Tried {
+        let group = self.groups.cluster();
+        if group.handle.leading_term().is_none() {
+            return match group.handle.leader() {
+                Some(leader) if leader != self.groups.me() => Tried::Elsewhere(leader),
+                _ => Tried::Unavailable,
+            };
+        }
+        if change.format_version() > self.groups.config().format_version_max {
+            return Tried::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers));
+        }
+        match self.is_read_by_all(change.format_version()) {
+            Some(true) => {}
+            Some(false) => return Tried::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers)),
+            None => return Tried::Unavailable,
+        }
+        let at = group.replica.now();
+        let Ok(bytes) = encode_command(ClusterCommand { at, change }) else { return Tried::Unavailable };
+        match tokio::time::timeout(PROPOSE_TRY, write(&group.handle, bytes)).await {
+            Ok(Ok(reply)) => decode_outcome(&reply).map_or(Tried::Unavailable, Tried::Outcome),
+            Ok(Err(ProposeAnswer::Elsewhere(leader))) => Tried::Elsewhere(leader),
+            Ok(Err(_)) | Err(_) => Tried::Unavailable,
+        }
+    }
+
+    async fn propose_there(&self, to: NodeId, change: &ClusterChange, until: Instant) -> Tried {
+        let Ok(bytes) = payload::encode_as(change.format_version(), change) else { return Tried::Unavailable };
+        let request =
+            Bytes::from(ProposeRequest { hops: FORWARD_HOPS_MAX, command: Bytes::from(bytes) }.encode_to_vec());
+        let within = until.saturating_duration_since(Instant::now()).min(PROPOSE_TRY);
+        let reply = self.groups.mesh().call(to, Kind::ClusterPropose as u32, 0, 0, request, within).await;
+        match reply.ok().and_then(|bytes| ProposeReply::decode(bytes).ok()).and_then(|r| r.answer) {
+            Some(propose_reply::Answer::Outcomes(bytes)) => {
+                decode_outcome(&bytes).map_or(Tried::Unavailable, Tried::Outcome)
+            }
+            Some(propose_reply::Answer::LeaderHint(leader)) => Tried::Elsewhere(NodeId(leader)),
+            Some(propose_reply::Answer::Unavailable(_)) | None => Tried::Unavailable,
+        }
+    }
+
+    /// Answers a peer's proposal. It is never passed on: a node that does not lead names the leader, so a proposal
+    /// cannot circle.
+    pub(crate) async fn answer_peer(&self, request: &ProposeRequest) -> Result<ProposeReply, String> {
+        let change = payload::decode_up_to(CLUSTER_FORMAT_VERSION, &request.command).map_err(|e| e.to_string())?;
+        let answer = match self.propose_here(change).await {
+            Tried::Outcome(outcome) => propose_reply::Answer::Outcomes(Bytes::from(
+                ClusterState::encode_outcome(&outcome).map_err(|e| e.to_string())?,
+            )),
+            Tried::Elsewhere(leader) => propose_reply::Answer::LeaderHint(leader.0),
+            Tried::Unavailable => propose_reply::Answer::Unavailable(String::new()),
+        };
+        Ok(ProposeReply { answer: Some(answer) })
+    }
+}
+
+/// Whether these members, of whom some have told what they read, read this version. A member that is away and does not is
+/// none of them: it refuses to go on when it meets the change, and says that it must be upgraded.
+fn is_read_by(
+    members: impl Iterator<Item = (NodeId, Incarnation)>,
+    version: u8,
+    reads: &BTreeMap<NodeId, (Incarnation, u8)>,
+) -> Option<bool> {
+    if version <= FORMAT_VERSION_READ_BY_ALL {
+        return Some(true);
+    }
+    let told = |(node, incarnation)| reads.get(&node).filter(|(of, _)| *of == incarnation).map(|(_, known)| *known);
+    let known: Vec<Option<u8>> = members.map(told).collect();
+    if known.iter().flatten().any(|known| *known < version) {
+        return Some(false);
+    }
+    known.iter().all(Option::is_some).then_some(true)
+}
+
+fn encode_command(command: ClusterCommand) -> Result<Vec<u8>, PayloadError> {
+    payload::encode_as(command.change.format_version(), &command)
+}
+
+fn decode_outcome(bytes: &[u8]) -> Result<ClusterOutcome, PayloadError> {
+    payload::decode_up_to(CLUSTER_FORMAT_VERSION, bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_waits_until_all_who_serve_have_told_that_they_read_it() {
+        let (first, second) = ((NodeId(1), Incarnation(4)), (NodeId(2), Incarnation(7)));
+        let asked = |version, reads: &[(NodeId, (Incarnation, u8))]| {
+            is_read_by([first, second].into_iter(), version, &reads.iter().copied().collect())
+        };
+        let told = |(node, incarnation): (NodeId, Incarnation), version| (node, (incarnation, version));
+        assert_eq!(asked(2, &[]), Some(true), "every release reads it");
+        assert_eq!(asked(3, &[told(first, 3)]), None, "nobody knows of the second");
+        assert_eq!(asked(3, &[told(first, 3), told(second, 3)]), Some(true));
+        assert_eq!(asked(3, &[told(second, 2)]), Some(false), "one is enough");
+        // What an earlier process said does not count: its program may have been replaced.
+        let before = (second.0, Incarnation(6));
+        assert_eq!(asked(3, &[told(first, 3), told(before, 3)]), None);
+        assert_eq!(is_read_by(std::iter::empty(), 9, &BTreeMap::new()), Some(true), "nobody serves");
+    }
+}

@@ -1,0 +1,7 @@
+//! From a claim or a change on any node to an entry in the leader's log.
+
+pub(crate) mod cluster_client;
+pub(crate) mod encoded_size;
+pub(crate) mod operations;
+pub(crate) mod presence_client;
+pub(crate) mod proposer;

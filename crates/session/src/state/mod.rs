@@ -1,0 +1,9 @@
+//! What of a client may outlive its connection. Start at `session.rs`.
+
+pub(crate) mod delivery;
+pub(crate) mod inbound;
+pub(crate) mod memory;
+pub(crate) mod queue;
+pub(crate) mod session;
+pub(crate) mod stored;
+pub(crate) mod window;

@@ -1,0 +1,15 @@
+//! The Raft logs: in memory, on their way to the disk, and read back.
+
+pub(crate) mod entry_cache;
+#[cfg(test)]
+mod failure_test;
+pub(crate) mod group;
+pub(crate) mod log_store;
+pub(crate) mod purge;
+pub(crate) mod queue;
+pub(crate) mod record;
+pub(crate) mod recovery;
+#[cfg(test)]
+mod recovery_test;
+pub(crate) mod witness;
+pub(crate) mod writer;

@@ -1,0 +1,9 @@
+//! Nodes that die, stand still, are cut off or copied.
+
+pub(crate) mod cut_pair;
+pub(crate) mod failover;
+pub(crate) mod fences;
+pub(crate) mod identity;
+pub(crate) mod isolation;
+pub(crate) mod power_loss;
+pub(crate) mod shipped_elsewhere;
