@@ -595,9 +595,15 @@ pub mod snapshot_reply {
 }
 /// Generated client implementations.
 pub mod mesh_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Calls between the nodes of one cluster.
     #[derive(Debug, Clone)]
     pub struct MeshClient<T> {
@@ -629,16 +635,22 @@ pub mod mesh_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> MeshClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MeshClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             MeshClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -682,11 +694,18 @@ pub mod mesh_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/rollcall.mesh.v1.Mesh/Hello");
+            let path = http::uri::PathAndQuery::from_static(
+                "/rollcall.mesh.v1.Mesh/Hello",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("rollcall.mesh.v1.Mesh", "Hello"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rollcall.mesh.v1.Mesh", "Hello"));
             self.inner.unary(req, path, codec).await
         }
         /// Asks for membership. Open to whoever has proved the cluster secret, with an id or without.
@@ -697,26 +716,43 @@ pub mod mesh_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/rollcall.mesh.v1.Mesh/Join");
+            let path = http::uri::PathAndQuery::from_static(
+                "/rollcall.mesh.v1.Mesh/Join",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("rollcall.mesh.v1.Mesh", "Join"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rollcall.mesh.v1.Mesh", "Join"));
             self.inner.unary(req, path, codec).await
         }
         /// One stream for each direction of a pair of nodes, carrying the calls of all groups.
         pub async fn link(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::FrameBatch>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::FrameBatch>>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::FrameBatch>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/rollcall.mesh.v1.Mesh/Link");
+            let path = http::uri::PathAndQuery::from_static(
+                "/rollcall.mesh.v1.Mesh/Link",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("rollcall.mesh.v1.Mesh", "Link"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rollcall.mesh.v1.Mesh", "Link"));
             self.inner.streaming(req, path, codec).await
         }
         /// The same the other way round: the node that accepted the connection calls, the one that dialled it answers. For when
@@ -724,15 +760,25 @@ pub mod mesh_client {
         pub async fn return_link(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::FrameBatch>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::FrameBatch>>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::FrameBatch>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/rollcall.mesh.v1.Mesh/ReturnLink");
+            let path = http::uri::PathAndQuery::from_static(
+                "/rollcall.mesh.v1.Mesh/ReturnLink",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("rollcall.mesh.v1.Mesh", "ReturnLink"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rollcall.mesh.v1.Mesh", "ReturnLink"));
             self.inner.streaming(req, path, codec).await
         }
         /// Hands one snapshot over, in pieces.
@@ -743,18 +789,31 @@ pub mod mesh_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/rollcall.mesh.v1.Mesh/InstallSnapshot");
+            let path = http::uri::PathAndQuery::from_static(
+                "/rollcall.mesh.v1.Mesh/InstallSnapshot",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("rollcall.mesh.v1.Mesh", "InstallSnapshot"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rollcall.mesh.v1.Mesh", "InstallSnapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod mesh_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with MeshServer.
     #[async_trait]
@@ -771,7 +830,9 @@ pub mod mesh_server {
             request: tonic::Request<super::JoinRequest>,
         ) -> std::result::Result<tonic::Response<super::JoinReply>, tonic::Status>;
         /// Server streaming response type for the Link method.
-        type LinkStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::FrameBatch, tonic::Status>>
+        type LinkStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::FrameBatch, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// One stream for each direction of a pair of nodes, carrying the calls of all groups.
@@ -780,7 +841,9 @@ pub mod mesh_server {
             request: tonic::Request<tonic::Streaming<super::FrameBatch>>,
         ) -> std::result::Result<tonic::Response<Self::LinkStream>, tonic::Status>;
         /// Server streaming response type for the ReturnLink method.
-        type ReturnLinkStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::FrameBatch, tonic::Status>>
+        type ReturnLinkStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::FrameBatch, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// The same the other way round: the node that accepted the connection calls, the one that dialled it answers. For when
@@ -817,7 +880,10 @@ pub mod mesh_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -861,7 +927,10 @@ pub mod mesh_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -869,12 +938,21 @@ pub mod mesh_server {
                 "/rollcall.mesh.v1.Mesh/Hello" => {
                     #[allow(non_camel_case_types)]
                     struct HelloSvc<T: Mesh>(pub Arc<T>);
-                    impl<T: Mesh> tonic::server::UnaryService<super::HelloRequest> for HelloSvc<T> {
+                    impl<T: Mesh> tonic::server::UnaryService<super::HelloRequest>
+                    for HelloSvc<T> {
                         type Response = super::HelloReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::HelloRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HelloRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Mesh>::hello(&inner, request).await };
+                            let fut = async move {
+                                <T as Mesh>::hello(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -887,8 +965,14 @@ pub mod mesh_server {
                         let method = HelloSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -897,12 +981,21 @@ pub mod mesh_server {
                 "/rollcall.mesh.v1.Mesh/Join" => {
                     #[allow(non_camel_case_types)]
                     struct JoinSvc<T: Mesh>(pub Arc<T>);
-                    impl<T: Mesh> tonic::server::UnaryService<super::JoinRequest> for JoinSvc<T> {
+                    impl<T: Mesh> tonic::server::UnaryService<super::JoinRequest>
+                    for JoinSvc<T> {
                         type Response = super::JoinReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::JoinRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::JoinRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Mesh>::join(&inner, request).await };
+                            let fut = async move {
+                                <T as Mesh>::join(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -915,8 +1008,14 @@ pub mod mesh_server {
                         let method = JoinSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -925,16 +1024,22 @@ pub mod mesh_server {
                 "/rollcall.mesh.v1.Mesh/Link" => {
                     #[allow(non_camel_case_types)]
                     struct LinkSvc<T: Mesh>(pub Arc<T>);
-                    impl<T: Mesh> tonic::server::StreamingService<super::FrameBatch> for LinkSvc<T> {
+                    impl<T: Mesh> tonic::server::StreamingService<super::FrameBatch>
+                    for LinkSvc<T> {
                         type Response = super::FrameBatch;
                         type ResponseStream = T::LinkStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::FrameBatch>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Mesh>::link(&inner, request).await };
+                            let fut = async move {
+                                <T as Mesh>::link(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -947,8 +1052,14 @@ pub mod mesh_server {
                         let method = LinkSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
@@ -957,16 +1068,22 @@ pub mod mesh_server {
                 "/rollcall.mesh.v1.Mesh/ReturnLink" => {
                     #[allow(non_camel_case_types)]
                     struct ReturnLinkSvc<T: Mesh>(pub Arc<T>);
-                    impl<T: Mesh> tonic::server::StreamingService<super::FrameBatch> for ReturnLinkSvc<T> {
+                    impl<T: Mesh> tonic::server::StreamingService<super::FrameBatch>
+                    for ReturnLinkSvc<T> {
                         type Response = super::FrameBatch;
                         type ResponseStream = T::ReturnLinkStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::FrameBatch>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Mesh>::return_link(&inner, request).await };
+                            let fut = async move {
+                                <T as Mesh>::return_link(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -979,8 +1096,14 @@ pub mod mesh_server {
                         let method = ReturnLinkSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
@@ -989,15 +1112,25 @@ pub mod mesh_server {
                 "/rollcall.mesh.v1.Mesh/InstallSnapshot" => {
                     #[allow(non_camel_case_types)]
                     struct InstallSnapshotSvc<T: Mesh>(pub Arc<T>);
-                    impl<T: Mesh> tonic::server::ClientStreamingService<super::SnapshotChunk> for InstallSnapshotSvc<T> {
+                    impl<
+                        T: Mesh,
+                    > tonic::server::ClientStreamingService<super::SnapshotChunk>
+                    for InstallSnapshotSvc<T> {
                         type Response = super::SnapshotReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::SnapshotChunk>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::SnapshotChunk>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Mesh>::install_snapshot(&inner, request).await };
+                            let fut = async move {
+                                <T as Mesh>::install_snapshot(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1010,20 +1143,38 @@ pub mod mesh_server {
                         let method = InstallSnapshotSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.client_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
