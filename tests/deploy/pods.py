@@ -47,7 +47,8 @@ class Network:
     def open(self):
         """Builds the bridge, this program's own end, and the DNS server."""
         self.switch = self.namespace("sw")
-        run("ip", "-n", self.switch, "link", "add", "br0", "type", "bridge")
+        # Left to itself it takes the lowest address of its ports, and pods lose their DNS whenever that changes.
+        run("ip", "-n", self.switch, "link", "add", "br0", "address", "02:00:00:00:00:01", "type", "bridge")
         run("ip", "-n", self.switch, "addr", "add", f"{self.subnet}.1/24", "dev", "br0")
         run("ip", "-n", self.switch, "link", "set", "br0", "up")
         run("ip", "link", "add", self.id, "type", "veth", "peer", "name", "tests", "netns", self.switch)
