@@ -2,7 +2,7 @@
 #
 #   docker compose up --build --detach        (or docker-compose, from 1.29 on)
 #
-# Everything is published on loopback only, and the account and the secret are those of the README: change both before
+# Everything is published on loopback only, and the account and the secret have known defaults: change both before
 # anybody else can reach a port.
 x-node: &node
   image: rollcall:local
