@@ -57,7 +57,7 @@ class Run:
                     (fake / f"{verb}.{number}").write_text("" if isinstance(answer, tuple) else answer)
                     (fake / f"{verb}.{number}.error").write_text(complaint + "\n" if complaint else "")
                     (fake / f"{verb}.{number}.code").write_text(str(code))
-            environment = variables(container, secrets={NAME: {"admin-password": "once"}})
+            environment = variables(container, {"metadata.name": "hook"}, secrets={NAME: {"admin-password": "once"}})
             environment |= {"FAKE": folder, "PATH": f"{fake / 'bin'}:{os.environ['PATH']}"}
             ran = subprocess.run(
                 container["command"] + container["args"], env=environment, capture_output=True, text=True, timeout=60,
@@ -137,6 +137,15 @@ class Leaving(unittest.TestCase):
         run = shrink(3, nodes=[table(**FIVE | {"n1": "drained"})])
         self.assertEqual((run.code, run.told), (1, []), run.said)
         self.assertIn("--undo", run.said)
+
+
+class Settings(unittest.TestCase):
+    def test_a_file_that_only_nodes_can_have_fails_no_upgrade(self):
+        for file, code in (("/etc/rollcall/files/tokens/key", 1), ("/injected/key", 0)):
+            job = Rendered({"config": {"auth": {"jwt": {"secret_file": file}}}}).job("check-settings")
+            run = Run(job["spec"]["template"]["spec"]["containers"][0], config=[(1, f"cannot read {file}")])
+            self.assertEqual(run.code, code, run.said)
+            self.assertIn(file, run.said)
 
 
 class Checking(unittest.TestCase):

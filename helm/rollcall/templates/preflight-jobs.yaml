@@ -6,5 +6,5 @@
   "script" "rollcall --version") }}
 ---
 {{ include "rollcall.hookJob" (dict "root" . "component" "check-settings" "hook" "pre-upgrade" "weight" -1 "seconds" $seconds
-  "script" "rollcall config check /dev/null >/dev/null && echo 'the settings are valid'" "asNode" true) }}
+  "script" (.Files.Get "files/check-settings.sh") "asNode" true) }}
 {{- end }}
