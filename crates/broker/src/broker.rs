@@ -16,7 +16,7 @@ use crate::{
     reconcile::Suspects,
     refusals::RefusedLately,
     retained::Retained,
-    sessions::{claim_updates::ClaimsTold, store::SessionStore},
+    sessions::{claim_updates::ClaimUpdates, store::SessionStore},
     subscriptions::{Subscriptions, shared_lag::NamedGroups},
 };
 use parking_lot::Mutex;
@@ -49,7 +49,7 @@ pub struct Broker {
     pub(crate) subscriptions: Subscriptions,
     pub(crate) sessions: Arc<dyn SessionStore>,
     pub(crate) sockets: Arc<Sockets>,
-    pub(crate) damping: FlappingLimit,
+    pub(crate) flapping: FlappingLimit,
     pub(crate) takeovers: FlappingLimit,
     pub(crate) contenders_told: FlappingLimit,
     pub(crate) limits: InstanceLimits,
@@ -68,7 +68,7 @@ pub struct Broker {
     pub(crate) authenticators: OnceLock<Vec<Arc<dyn EnhancedAuthenticator>>>,
     pub(crate) session_links: OnceLock<Arc<dyn SessionLinks>>,
     pub(crate) event_progress: OnceLock<Arc<dyn EventProgress>>,
-    pub(crate) claims_told: ClaimsTold,
+    pub(crate) claim_updates: ClaimUpdates,
     /// Sessions on their way here, at most one for each CONNECT under way, and those being discarded.
     pub(crate) handovers: TaskTracker,
     /// A session of this node goes on at another one.
@@ -109,7 +109,7 @@ impl Broker {
             subscriptions,
             sessions,
             sockets: Arc::new(Sockets::new(metrics.clone())),
-            damping: FlappingLimit::default(),
+            flapping: FlappingLimit::default(),
             takeovers: FlappingLimit::default(),
             contenders_told: FlappingLimit::default(),
             limits: InstanceLimits::default(),
@@ -126,7 +126,7 @@ impl Broker {
             authenticators: OnceLock::new(),
             session_links: OnceLock::new(),
             event_progress: OnceLock::new(),
-            claims_told: ClaimsTold::default(),
+            claim_updates: ClaimUpdates::default(),
             handovers: TaskTracker::new(),
             moved_away: Notify::new(),
             publishes: TaskTracker::new(),

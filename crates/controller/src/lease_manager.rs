@@ -237,8 +237,8 @@ impl LeaseManager {
 
     /// Runs until stopped. Leases are looked at on time whatever a change of membership waits for.
     pub async fn run(&self, stop: CancellationToken) {
-        let walk = PlacementReconciler::new(Arc::clone(&self.replication));
-        tokio::join!(self.watch_leases(&stop), walk.run(&stop));
+        let reconciler = PlacementReconciler::new(Arc::clone(&self.replication));
+        tokio::join!(self.watch_leases(&stop), reconciler.run(&stop));
     }
 
     async fn watch_leases(&self, stop: &CancellationToken) {

@@ -38,7 +38,7 @@ pub struct LeaseRenewal<'a> {
     /// The groups of this node.
     pub groups: &'a Groups,
     /// This node's own duties, where it leads.
-    pub duties: &'a LeaseManager,
+    pub leases: &'a LeaseManager,
     /// What every packet asks.
     pub gate: &'a NodeLeaseGate,
     /// The node's part of the quota.
@@ -53,14 +53,14 @@ pub struct LeaseRenewal<'a> {
 
 /// Renews until the lease ends, and with it the grant. `held` turns true with the first acknowledgement that
 /// leaves the node something of the quota.
-pub async fn renew_lease(keeper: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
-    let end = keep(keeper, held, stop).await;
-    keeper.quota.revoke();
+pub async fn renew_lease(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
+    let end = keep(renewal, held, stop).await;
+    renewal.quota.revoke();
     end
 }
 
-async fn keep(keeper: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
-    let LeaseRenewal { gate, quota, owner, .. } = *keeper;
+async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
+    let LeaseRenewal { gate, quota, owner, .. } = *renewal;
     let remaining = metrics::gauge!(LEASE_REMAINING);
     let begun = boot_time();
     let mut sequence = 0;
@@ -71,7 +71,7 @@ async fn keep(keeper: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Canc
         let every = Duration::from_millis(terms.heartbeat_interval_ms().max(1));
         let sent = gate.now();
         let mut soon = false;
-        let beat = heartbeat(keeper, sequence, hint.take(), every * 2);
+        let beat = heartbeat(renewal, sequence, hint.take(), every * 2);
         let look = every / LOOKS_PER_HEARTBEAT;
         tokio::pin!(beat);
         let answer = loop {
@@ -146,8 +146,8 @@ enum Beat {
     None,
 }
 
-async fn heartbeat(keeper: &LeaseRenewal<'_>, sequence: u64, hint: Option<NodeId>, within: Duration) -> Beat {
-    let LeaseRenewal { groups, duties, quota, owner, configured, process, .. } = *keeper;
+async fn heartbeat(renewal: &LeaseRenewal<'_>, sequence: u64, hint: Option<NodeId>, within: Duration) -> Beat {
+    let LeaseRenewal { groups, leases, quota, owner, configured, process, .. } = *renewal;
     let mut said =
         quota.report().map(|said| said.map(|said| QuotaUse { in_use: said.in_use, demand: said.demand })).into_iter();
     let level =
@@ -166,9 +166,9 @@ async fn heartbeat(keeper: &LeaseRenewal<'_>, sequence: u64, hint: Option<NodeId
         process: process.number,
         place: process.place,
         starts: process.starts,
-        silent: duties.silences(),
+        silent: leases.silences(),
     };
-    let reply = ask_leader(groups, duties, &request, hint, within).await;
+    let reply = ask_leader(groups, leases, &request, hint, within).await;
     match reply.answer {
         Some(heartbeat_reply::Answer::Acknowledged(true)) => {
             groups.note_read_by_all(u8::try_from(reply.read_by_all).unwrap_or(u8::MAX));
@@ -184,14 +184,14 @@ async fn heartbeat(keeper: &LeaseRenewal<'_>, sequence: u64, hint: Option<NodeId
 /// Asks the cluster group's leader, and notes what it says of the others' lives.
 async fn ask_leader(
     groups: &Groups,
-    duties: &LeaseManager,
+    leases: &LeaseManager,
     request: &HeartbeatRequest,
     hint: Option<NodeId>,
     within: Duration,
 ) -> HeartbeatReply {
     let Some(leader) = hint.or_else(|| groups.whom_to_ask(GroupId::CLUSTER)) else { return HeartbeatReply::default() };
     let reply = if leader == groups.me() {
-        duties.answer(groups.me(), request).await
+        leases.answer(groups.me(), request).await
     } else {
         let bytes = Bytes::from(request.encode_to_vec());
         match groups.mesh().call(leader, Kind::Heartbeat as u32, 0, 0, bytes, within).await {
@@ -219,7 +219,7 @@ fn of_earlier_leader(groups: &Groups, configured: LeaseTerms) -> LeaseTerms {
 
 /// Asks the leader now and then who is alive, while nothing else does: a node that serves nobody answers questions, too. Runs
 /// until stopped.
-pub async fn stay_informed(groups: &Groups, duties: &LeaseManager, configured: LeaseTerms, stop: &CancellationToken) {
+pub async fn stay_informed(groups: &Groups, leases: &LeaseManager, configured: LeaseTerms, stop: &CancellationToken) {
     loop {
         let terms = {
             let applied = groups.cluster().replica().read();
@@ -241,7 +241,7 @@ pub async fn stay_informed(groups: &Groups, duties: &LeaseManager, configured: L
         // Of no incarnation: nothing is renewed by it.
         let saved_term = groups.cluster().handle().saved_term();
         let request = HeartbeatRequest { node: groups.me().0, saved_term, ..HeartbeatRequest::default() };
-        ask_leader(groups, duties, &request, None, every * 2).await;
+        ask_leader(groups, leases, &request, None, every * 2).await;
     }
 }
 

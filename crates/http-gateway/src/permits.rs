@@ -1,4 +1,4 @@
-//! How many may do something costly at once, or how much they may hold. Who finds no seat is refused; nobody queues.
+//! How many may do something costly at once, or how much they may hold. Who finds no permit is refused; nobody queues.
 
 use std::sync::{
     Arc,
@@ -9,27 +9,27 @@ use std::sync::{
 #[derive(Clone)]
 pub(crate) struct Permits {
     taken: Arc<AtomicUsize>,
-    seats: usize,
+    permits: usize,
 }
 
-/// A seat, or several; free again when dropped.
+/// A permit, or several; free again when dropped.
 pub(crate) struct Permit {
     of: Arc<AtomicUsize>,
     count: usize,
 }
 
 impl Permits {
-    pub(crate) fn new(seats: usize) -> Permits {
-        Permits { taken: Arc::default(), seats }
+    pub(crate) fn new(permits: usize) -> Permits {
+        Permits { taken: Arc::default(), permits }
     }
 
     pub(crate) fn take(&self) -> Option<Permit> {
         self.take_many(1)
     }
 
-    /// So many seats, or none at all.
+    /// So many permits, or none at all.
     pub(crate) fn take_many(&self, count: usize) -> Option<Permit> {
-        let more = |taken: usize| taken.checked_add(count).filter(|taken| *taken <= self.seats);
+        let more = |taken: usize| taken.checked_add(count).filter(|taken| *taken <= self.permits);
         self.taken.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more).ok()?;
         Some(Permit { of: Arc::clone(&self.taken), count })
     }
@@ -47,20 +47,20 @@ mod tests {
 
     #[test]
     fn there_are_so_many_seats_and_one_left_is_free_again() {
-        let seats = Permits::new(2);
-        let (first, second) = (seats.take(), seats.take());
-        assert!(first.is_some() && second.is_some() && seats.clone().take().is_none());
+        let permits = Permits::new(2);
+        let (first, second) = (permits.take(), permits.take());
+        assert!(first.is_some() && second.is_some() && permits.clone().take().is_none());
         drop(first);
-        assert!(seats.take().is_some());
+        assert!(permits.take().is_some());
     }
 
     #[test]
     fn several_seats_are_taken_together_or_not_at_all() {
-        let seats = Permits::new(5);
-        let three = seats.take_many(3);
-        assert!(three.is_some() && seats.take_many(3).is_none() && seats.take_many(usize::MAX).is_none());
-        assert!(seats.take_many(2).is_some(), "what did not fit took nothing");
+        let permits = Permits::new(5);
+        let three = permits.take_many(3);
+        assert!(three.is_some() && permits.take_many(3).is_none() && permits.take_many(usize::MAX).is_none());
+        assert!(permits.take_many(2).is_some(), "what did not fit took nothing");
         drop(three);
-        assert!(seats.take_many(5).is_some());
+        assert!(permits.take_many(5).is_some());
     }
 }

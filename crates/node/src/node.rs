@@ -279,10 +279,10 @@ impl Shell {
             Replication::start(me, founding::topology(&founding), store.clone().into(), self.mesh.clone(), config)
                 .await?;
         let (rates, levels) = (settings::instance_rates(&self.config), settings::level_limits(&self.config));
-        let duties = Arc::new(LeaseManager::new(Arc::clone(&replication), self.terms, rates, levels));
+        let leases = Arc::new(LeaseManager::new(Arc::clone(&replication), self.terms, rates, levels));
         self.calls.set(PeerDependencies {
             replication: Arc::clone(&replication),
-            duties: Arc::clone(&duties),
+            leases: Arc::clone(&leases),
             broker: Arc::clone(&self.broker),
             routes: self.forwarder.routes(),
         });
@@ -294,7 +294,7 @@ impl Shell {
         self.access.set(Arc::clone(&replication));
         self.readiness.set(Looked {
             replication: Arc::clone(&replication),
-            duties: Arc::clone(&duties),
+            leases: Arc::clone(&leases),
             store: Arc::clone(&store),
             gate: Arc::clone(&self.gate),
             quota: Arc::clone(&self.quota),
@@ -343,19 +343,19 @@ impl Shell {
         tasks.spawn(async move { forwarder.compare_now_and_then(COMPARE_EVERY, ended).await });
         let sys_interval = Duration::from_secs(u64::from(self.config.telemetry.sys_interval_s));
         tasks.spawn(serve_subscribers(Arc::clone(&self.broker), sys_interval, background.clone()));
-        let duty = Arc::clone(&duties);
+        let manager = Arc::clone(&leases);
         let ended = background.clone();
-        tasks.spawn(async move { duty.run(ended).await });
-        let (groups, duty, lease) = (Arc::clone(replication.groups()), Arc::clone(&duties), self.terms);
+        tasks.spawn(async move { manager.run(ended).await });
+        let (groups, manager, lease) = (Arc::clone(replication.groups()), Arc::clone(&leases), self.terms);
         let ended = background.clone();
-        tasks.spawn(async move { stay_informed(&groups, &duty, lease, &ended).await });
+        tasks.spawn(async move { stay_informed(&groups, &manager, lease, &ended).await });
         let result = tokio::select! {
             biased;
             () = stop.cancelled() => Err(StartError::Stopped),
             founded = founding::found(&self.config, me, &founding, &replication) => founded,
         };
         let result = match result {
-            Ok(()) => self.serving(&replication, duties, reconcile, events, introducing).run(stop).await,
+            Ok(()) => self.serving(&replication, leases, reconcile, events, introducing).run(stop).await,
             Err(error) => Err(error),
         };
 
@@ -373,14 +373,14 @@ impl Shell {
     fn serving(
         &self,
         replication: &Arc<Replication>,
-        duties: Arc<LeaseManager>,
+        leases: Arc<LeaseManager>,
         reconcile: Arc<Notify>,
         events: Arc<EventFeeds>,
         introducing: Introducing,
     ) -> Serving {
         Serving {
             replication: Arc::clone(replication),
-            duties,
+            leases,
             gate: Arc::clone(&self.gate),
             quota: Arc::clone(&self.quota),
             broker: Arc::clone(&self.broker),

@@ -17,7 +17,7 @@ const LAG_MAX: u64 = 1000;
 /// The parts that are looked at, once they run.
 pub(crate) struct Looked {
     pub(crate) replication: Arc<Replication>,
-    pub(crate) duties: Arc<LeaseManager>,
+    pub(crate) leases: Arc<LeaseManager>,
     pub(crate) store: Arc<Store>,
     pub(crate) gate: Arc<NodeLeaseGate>,
     pub(crate) quota: Arc<NodeQuota>,
@@ -101,7 +101,7 @@ impl Readiness for NodeReadiness {
                 }
             }
         }
-        not_ready.extend(looked.duties.failure().map(str::to_owned));
+        not_ready.extend(looked.leases.failure().map(str::to_owned));
         if let Some(rest) = Rest::known(&looked.replication, looked.await_restore) {
             not_ready.push(rest.sentence().to_owned());
         } else if let Some(why) = self.why_not_listening() {

@@ -49,7 +49,7 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 /// What a term needs.
 pub(crate) struct Serving {
     pub(crate) replication: Arc<Replication>,
-    pub(crate) duties: Arc<LeaseManager>,
+    pub(crate) leases: Arc<LeaseManager>,
     pub(crate) gate: Arc<NodeLeaseGate>,
     pub(crate) quota: Arc<NodeQuota>,
     pub(crate) broker: Arc<Broker>,
@@ -247,16 +247,16 @@ impl Serving {
         self.replication.retained().begin(owner);
         let (held, mut first) = watch::channel(false);
         let end_lease = CancellationToken::new();
-        let keeper = LeaseRenewal {
+        let renewal = LeaseRenewal {
             groups: self.replication.groups(),
-            duties: &self.duties,
+            leases: &self.leases,
             gate: &self.gate,
             quota: &*self.quota,
             owner,
             configured: self.configured_lease,
             process: self.introducing.introduction.process,
         };
-        let lease = renew_lease(&keeper, &held, &end_lease);
+        let lease = renew_lease(&renewal, &held, &end_lease);
         tokio::pin!(lease);
         let ready = async {
             let _ = first.wait_for(|held| *held).await;

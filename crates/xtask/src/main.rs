@@ -2,7 +2,7 @@
 //! be repaired by rote; `cargo xtask ci` is what `.ci/run` calls; `cargo xtask cluster` runs the process clusters,
 //! `cargo xtask chaos` the same under faults, `cargo xtask upgrade` with the program of an earlier release; `cargo xtask chart`, `kubernetes` and `containers` what is deployed;
 //! `cargo xtask console` the console in a browser, and `cargo xtask openapi` a node what its management API says of itself;
-//! `cargo xtask suites` runs MQTT third-party suites; `cargo xtask simulate` and `cargo xtask raft-simulate` run many seeds of
+//! `cargo xtask suites` runs third-party MQTT suites; `cargo xtask simulate` and `cargo xtask raft-simulate` run many seeds of
 //! the simulated rules and of the simulated raft crate; `cargo xtask properties` draws new cases for the property tests, and
 //! `cargo xtask fuzz` tries malformed input; `cargo xtask campaign` runs all of these, one after the other, and writes a report.
 //!

@@ -62,24 +62,24 @@ mod tests {
 
     #[test]
     fn b_130_one_id_is_damped_and_others_are_not() {
-        let damping = FlappingLimit::default();
+        let flapping = FlappingLimit::default();
         let (a, b) = (ClientId::new("a").unwrap(), ClientId::new("b").unwrap());
         let at = |ms: u64| BootTime(1_000_000 + ms);
-        assert!(damping.admit(&a, 2, at(0)) && damping.admit(&a, 2, at(1)));
-        assert!(!damping.admit(&a, 2, at(2)));
-        assert!(damping.admit(&b, 2, at(2)));
-        assert!(damping.admit(&a, 0, at(2)), "0 = off");
-        assert!(damping.admit(&a, 2, at(60_000)), "the next minute");
+        assert!(flapping.admit(&a, 2, at(0)) && flapping.admit(&a, 2, at(1)));
+        assert!(!flapping.admit(&a, 2, at(2)));
+        assert!(flapping.admit(&b, 2, at(2)));
+        assert!(flapping.admit(&a, 0, at(2)), "0 = off");
+        assert!(flapping.admit(&a, 2, at(60_000)), "the next minute");
     }
 
     #[test]
     fn what_is_used_up_is_asked_without_being_counted() {
-        let damping = FlappingLimit::default();
+        let flapping = FlappingLimit::default();
         let (a, now) = (ClientId::new("a").unwrap(), BootTime(1_000_000));
-        assert!(!damping.is_used_up(&a, 1, now) && !damping.is_used_up(&a, 1, now));
-        assert!(damping.admit(&a, 1, now));
-        assert!(damping.is_used_up(&a, 1, now));
-        assert!(!damping.is_used_up(&a, 2, now) && !damping.is_used_up(&a, 0, now));
-        assert!(!damping.is_used_up(&a, 1, BootTime(1_060_000)), "the next minute");
+        assert!(!flapping.is_used_up(&a, 1, now) && !flapping.is_used_up(&a, 1, now));
+        assert!(flapping.admit(&a, 1, now));
+        assert!(flapping.is_used_up(&a, 1, now));
+        assert!(!flapping.is_used_up(&a, 2, now) && !flapping.is_used_up(&a, 0, now));
+        assert!(!flapping.is_used_up(&a, 1, BootTime(1_060_000)), "the next minute");
     }
 }

@@ -120,7 +120,7 @@ impl Broker {
             self.charge_connect(&request, is_charged)?;
         }
         // Counted for who may connect as this client alone: nobody else can keep it out by its id.
-        if !self.damping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
+        if !self.flapping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
             self.metrics.limited("client_connects_per_minute");
             return Err(ConnectRefusal::Flapping);
         }

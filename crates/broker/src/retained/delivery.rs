@@ -85,7 +85,7 @@ enum After {
 
 /// Who is served, and who waits.
 #[derive(Default)]
-struct Desk {
+struct Scheduler {
     /// The other subscriptions of each connection that one is served for, by its number.
     behind: HashMap<u64, VecDeque<Box<RetainedRequest>>>,
     ready: VecDeque<Box<RetainedRequest>>,
@@ -97,7 +97,7 @@ struct Desk {
 impl RetainedRequest {
     pub(crate) fn new(
         connection: Arc<Connection>,
-        seat: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
         filter: String,
         qos: QoS,
         subscription_id: Option<NonZeroU32>,
@@ -112,7 +112,7 @@ impl RetainedRequest {
             expects_live: None,
             progress: Instant::now(),
             pause: PAUSE,
-            _seat: seat,
+            _seat: permit,
         }
     }
 
@@ -145,72 +145,72 @@ impl Broker {
     /// Serves subscriptions with what is retained, for as long as it is polled. One caller at a time.
     pub async fn answer_retained(self: Arc<Self>) {
         let Some(mut waiting) = self.retained.waiting.lock().take() else { return };
-        let mut desk = Desk::default();
+        let mut scheduler = Scheduler::default();
         loop {
-            while desk.reading.len() < AT_ONCE_MAX
-                && let Some(wish) = desk.ready.pop_front()
+            while scheduler.reading.len() < AT_ONCE_MAX
+                && let Some(wish) = scheduler.ready.pop_front()
             {
-                desk.reading.spawn(self.clone().serve_page(wish));
+                scheduler.reading.spawn(self.clone().serve_page(wish));
             }
-            let released_at = desk.held_back.front().map(|(at, _)| *at);
+            let released_at = scheduler.held_back.front().map(|(at, _)| *at);
             tokio::select! {
                 asked = waiting.recv() => match asked {
-                    Some(Asked::RetainedRequest(wish)) => self.take_wish(&mut desk, wish),
+                    Some(Asked::RetainedRequest(wish)) => self.take_wish(&mut scheduler, wish),
                     Some(Asked::HeldBack(connection)) => {
-                        desk.held_back.push_back((Instant::now() + HELD_BACK_MAX, connection));
-                        if desk.held_back.len() > HELD_BACK_SESSIONS_MAX {
-                            self.release_first(&mut desk, Duration::ZERO);
+                        scheduler.held_back.push_back((Instant::now() + HELD_BACK_MAX, connection));
+                        if scheduler.held_back.len() > HELD_BACK_SESSIONS_MAX {
+                            self.release_first(&mut scheduler, Duration::ZERO);
                         }
                     }
                     None => return,
                 },
-                Some(after) = desk.reading.join_next(), if !desk.reading.is_empty() => match after {
-                    Ok(After::Again(wish)) => desk.ready.push_back(wish),
+                Some(after) = scheduler.reading.join_next(), if !scheduler.reading.is_empty() => match after {
+                    Ok(After::Again(wish)) => scheduler.ready.push_back(wish),
                     Ok(After::Rest(wish)) => {
-                        desk.resting.spawn(self.clone().rest(wish));
+                        scheduler.resting.spawn(self.clone().rest(wish));
                     }
-                    Ok(After::Over(wish)) => self.next_of_connection(&mut desk, &wish),
+                    Ok(After::Over(wish)) => self.next_of_connection(&mut scheduler, &wish),
                     Err(_panicked) => {}
                 },
-                Some(wish) = desk.resting.join_next(), if !desk.resting.is_empty() => desk.ready.extend(wish),
-                () = passed(released_at) => self.release_first(&mut desk, HELD_BACK_MAX),
+                Some(wish) = scheduler.resting.join_next(), if !scheduler.resting.is_empty() => scheduler.ready.extend(wish),
+                () = passed(released_at) => self.release_first(&mut scheduler, HELD_BACK_MAX),
             }
         }
     }
 
-    fn take_wish(&self, desk: &mut Desk, wish: Box<RetainedRequest>) {
-        match desk.behind.get_mut(&wish.connection.number) {
+    fn take_wish(&self, scheduler: &mut Scheduler, wish: Box<RetainedRequest>) {
+        match scheduler.behind.get_mut(&wish.connection.number) {
             Some(behind) if behind.len() >= OF_CONNECTION_MAX => {
                 self.metrics.dropped(DropReason::RetainedUnavailable);
                 self.let_go(&wish.connection);
             }
             Some(behind) => behind.push_back(wish),
             None => {
-                desk.behind.insert(wish.connection.number, VecDeque::new());
-                desk.ready.push_back(wish);
+                scheduler.behind.insert(wish.connection.number, VecDeque::new());
+                scheduler.ready.push_back(wish);
             }
         }
     }
 
     /// A subscription is served: live messages wait for it no more, and the next one of the same connection follows.
-    fn next_of_connection(&self, desk: &mut Desk, served: &RetainedRequest) {
+    fn next_of_connection(&self, scheduler: &mut Scheduler, served: &RetainedRequest) {
         self.let_go(&served.connection);
         let number = served.connection.number;
-        match desk.behind.get_mut(&number).and_then(VecDeque::pop_front) {
+        match scheduler.behind.get_mut(&number).and_then(VecDeque::pop_front) {
             Some(mut next) => {
                 // It has waited for this one: a client that is slow and takes what it gets is not given up.
                 next.progress = next.progress.max(served.progress);
-                desk.ready.push_back(next);
+                scheduler.ready.push_back(next);
             }
             None => {
-                desk.behind.remove(&number);
+                scheduler.behind.remove(&number);
             }
         }
     }
 
     /// Live messages of the session that has waited longest wait no more.
-    fn release_first(&self, desk: &mut Desk, longest: Duration) {
-        let Some((_, connection)) = desk.held_back.pop_front() else { return };
+    fn release_first(&self, scheduler: &mut Scheduler, longest: Duration) {
+        let Some((_, connection)) = scheduler.held_back.pop_front() else { return };
         let dropped = connection.session.let_go_after(longest, self.queue_limits(), self.lease.now());
         (0..dropped).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
     }

@@ -31,7 +31,7 @@ const WISHES_MAX: usize = 262_144;
 pub(crate) struct Retained {
     pub(crate) store: OnceLock<Arc<dyn RetainedStore>>,
     /// One for each subscription that waits.
-    seats: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     asked: mpsc::Sender<Asked>,
     pub(crate) waiting: Mutex<Option<mpsc::Receiver<Asked>>>,
 }
@@ -39,8 +39,8 @@ pub(crate) struct Retained {
 impl Default for Retained {
     fn default() -> Self {
         let (asked, waiting) = mpsc::channel(WISHES_MAX);
-        let seats = Arc::new(Semaphore::new(WISHES_MAX));
-        Retained { store: OnceLock::new(), seats, asked, waiting: Mutex::new(Some(waiting)) }
+        let permits = Arc::new(Semaphore::new(WISHES_MAX));
+        Retained { store: OnceLock::new(), permits, asked, waiting: Mutex::new(Some(waiting)) }
     }
 }
 
@@ -82,8 +82,9 @@ impl Broker {
                 continue;
             }
             self.hold_back(connection);
-            let seat = self.retained.seats.clone().try_acquire_owned().ok();
-            let wish = seat.map(|seat| RetainedRequest::new(connection.clone(), seat, filter, qos, subscription_id));
+            let permit = self.retained.permits.clone().try_acquire_owned().ok();
+            let wish =
+                permit.map(|permit| RetainedRequest::new(connection.clone(), permit, filter, qos, subscription_id));
             if wish.is_none_or(|wish| self.retained.asked.try_send(Asked::RetainedRequest(Box::new(wish))).is_err()) {
                 self.metrics.dropped(DropReason::RetainedUnavailable);
                 self.let_go(connection);

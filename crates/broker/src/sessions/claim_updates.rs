@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// How far the feeds have told, and whose sessions are on their way here.
 #[derive(Debug, Default)]
-pub(crate) struct ClaimsTold {
+pub(crate) struct ClaimUpdates {
     /// The last claim of each partition that had one since this node follows it.
     last: Mutex<BTreeMap<PartitionId, Epoch>>,
     /// The claims whose sessions are brought here: at most one of each client, each for a CONNECT under way.
@@ -35,7 +35,7 @@ pub(crate) struct Arriving {
     client_id: ClientId,
 }
 
-impl ClaimsTold {
+impl ClaimUpdates {
     /// All there is to know of this claim is known here.
     fn is_settled(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
         self.last.lock().get(&partition).is_none_or(|last| *last >= epoch)
@@ -56,7 +56,7 @@ impl Broker {
         {
             session.claimed(after, entry.epoch, serving);
         }
-        let mut last = self.claims_told.last.lock();
+        let mut last = self.claim_updates.last.lock();
         let last = last.entry(partition).or_default();
         *last = entry.epoch.max(*last);
     }
@@ -69,7 +69,7 @@ impl Broker {
     /// it any more. False when that takes too long.
     pub(crate) async fn knows_claim(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
         let until = Instant::now() + TOLD_WITHIN;
-        while !self.claims_told.is_settled(partition, client_id, epoch) {
+        while !self.claim_updates.is_settled(partition, client_id, epoch) {
             if Instant::now() >= until {
                 return false;
             }
@@ -80,13 +80,13 @@ impl Broker {
 
     /// The client's session is brought here for this claim from now on.
     pub(crate) fn arriving(self: &Arc<Self>, client_id: &ClientId, epoch: Epoch) -> Arriving {
-        self.claims_told.arriving.lock().insert(client_id.clone(), epoch);
+        self.claim_updates.arriving.lock().insert(client_id.clone(), epoch);
         Arriving { broker: self.clone(), client_id: client_id.clone() }
     }
 }
 
 impl Drop for Arriving {
     fn drop(&mut self) {
-        self.broker.claims_told.arriving.lock().remove(&self.client_id);
+        self.broker.claim_updates.arriving.lock().remove(&self.client_id);
     }
 }

@@ -38,7 +38,7 @@ impl Worker {
         self.may_ask(&account, connecting_as.as_ref(), request)?;
         let Some(Wait { online, within }) = wait else {
             self.parts.admission.charge(1)?;
-            return Ok(answered(&self.desk.status(client_id).await?));
+            return Ok(answered(&self.batcher.status(client_id).await?));
         };
         *waited = true;
         let _permit = self.waits.take().ok_or_else(|| self.questions.no_place_to_wait())?;

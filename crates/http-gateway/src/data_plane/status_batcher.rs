@@ -45,7 +45,7 @@ impl StatusInbox for Inbox {
 }
 
 impl StatusBatcher {
-    /// Opens a desk on this worker's thread.
+    /// Opens a batcher on this worker's thread.
     pub(crate) fn open(presence: Arc<dyn PresenceStore>) -> StatusBatcher {
         let (inbox, answers) = mpsc::channel(MESSAGES_MAX);
         let waiting = Waiting::default();
@@ -176,7 +176,7 @@ mod tests {
     fn each_question_gets_its_own_answer_out_of_one_message() {
         on_a_worker(async {
             let store = Arc::new(Held { patience: Duration::from_secs(60), ..Held::default() });
-            let desk = StatusBatcher::open(store.clone());
+            let batcher = StatusBatcher::open(store.clone());
             let id = ClientId::new("a").unwrap();
             let answering = async {
                 while store.asked.lock().len() < 2 {
@@ -186,9 +186,9 @@ mod tests {
                 let answers = asked.iter().rev().map(|(ticket, _)| (*ticket, Ok(answer(*ticket + 100)))).collect();
                 asked[0].1.answers(answers);
             };
-            let (first, second, ()) = tokio::join!(desk.status(id.clone()), desk.status(id), answering);
+            let (first, second, ()) = tokio::join!(batcher.status(id.clone()), batcher.status(id), answering);
             assert_eq!((first.unwrap().index, second.unwrap().index), (LogIndex(100), LogIndex(101)));
-            assert!(desk.waiting.borrow().is_empty());
+            assert!(batcher.waiting.borrow().is_empty());
         });
     }
 
@@ -196,11 +196,11 @@ mod tests {
     fn a_question_without_an_answer_ends_at_its_deadline_and_a_late_answer_counts_no_more() {
         on_a_worker(async {
             let store = Arc::new(Held { patience: Duration::from_millis(30), ..Held::default() });
-            let desk = StatusBatcher::open(store.clone());
-            assert_eq!(desk.status(ClientId::new("a").unwrap()).await, Err(StatusError::NoQuorum));
+            let batcher = StatusBatcher::open(store.clone());
+            assert_eq!(batcher.status(ClientId::new("a").unwrap()).await, Err(StatusError::NoQuorum));
             let (ticket, inbox) = store.asked.lock().pop().unwrap();
             inbox.answers(vec![(ticket, Ok(answer(1)))]);
-            assert!(desk.waiting.borrow().is_empty());
+            assert!(batcher.waiting.borrow().is_empty());
         });
     }
 
@@ -208,10 +208,10 @@ mod tests {
     fn a_request_that_is_given_up_leaves_nothing_behind() {
         on_a_worker(async {
             let store = Arc::new(Held { patience: Duration::from_secs(60), ..Held::default() });
-            let desk = StatusBatcher::open(store);
-            let given_up = tokio::time::timeout(Duration::from_millis(1), desk.status(ClientId::new("a").unwrap()));
+            let batcher = StatusBatcher::open(store);
+            let given_up = tokio::time::timeout(Duration::from_millis(1), batcher.status(ClientId::new("a").unwrap()));
             assert!(given_up.await.is_err());
-            assert!(desk.waiting.borrow().is_empty());
+            assert!(batcher.waiting.borrow().is_empty());
         });
     }
 }

@@ -133,7 +133,7 @@ pub(crate) struct Worker {
     pub(crate) changes: Changes,
     metrics: StatusMetrics,
     pub(crate) questions: QuestionMetrics,
-    pub(crate) desk: StatusBatcher,
+    pub(crate) batcher: StatusBatcher,
 }
 
 impl Service<Request> for DataPlaneService {
@@ -168,7 +168,7 @@ impl Worker {
             changes: factory.changes.clone(),
             metrics: StatusMetrics::new(),
             questions: QuestionMetrics::new(),
-            desk: StatusBatcher::open(Arc::clone(&factory.parts.presence)),
+            batcher: StatusBatcher::open(Arc::clone(&factory.parts.presence)),
         }
     }
 

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 /// The parts that answer, once they run.
 pub(crate) struct PeerDependencies {
     pub(crate) replication: Arc<Replication>,
-    pub(crate) duties: Arc<LeaseManager>,
+    pub(crate) leases: Arc<LeaseManager>,
     pub(crate) broker: Arc<Broker>,
     pub(crate) routes: Arc<Routes>,
 }
@@ -56,7 +56,7 @@ impl PeerHandler for PeerCalls {
         match kind {
             Kind::Heartbeat => {
                 let request = HeartbeatRequest::decode(call.payload).map_err(|e| e.to_string())?;
-                Ok(Bytes::from(parts.duties.answer(call.from, &request).await.encode_to_vec()))
+                Ok(Bytes::from(parts.leases.answer(call.from, &request).await.encode_to_vec()))
             }
             Kind::ClaimEnded => {
                 let ended = ClaimEnded::decode(call.payload).map_err(|e| e.to_string())?;
