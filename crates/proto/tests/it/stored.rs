@@ -132,7 +132,7 @@ fn relayed_calls_and_their_answers_of_version_1_are_as_ever() {
     hold(
         "relayed-call",
         &[
-            ("to the relay, for node 300", envelope(Kind::Relay, 300)),
+            ("to the common node, for node 300", envelope(Kind::Relay, 300)),
             ("behind it, of node 1", envelope(Kind::Relayed, 1)),
         ],
     );
