@@ -19,7 +19,7 @@ use rollcall_contracts::{
     Account, AccountOrigin, Asked, AuthError, ConnectPermission, Explanation, LeaseGate, Presented, QueryRefusal,
     Rated, Role, SourceAddress, Verdict,
 };
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// The name under which changes are recorded of whoever has proved the cluster's secret.
 const SECRET_HOLDER: &str = "cluster-secret";
@@ -35,7 +35,7 @@ pub struct Admission {
     failures: FailureLimit,
     messages: Rate,
     /// The lease that the share of messages depends on, where it does.
-    lease: OnceLock<Arc<dyn LeaseGate>>,
+    lease: Option<Arc<dyn LeaseGate>>,
     /// In the order of [`Rated::ALL`].
     packets: [Rate; 4],
     pub(crate) metrics: AdmissionMetrics,
@@ -53,7 +53,7 @@ impl Admission {
             cache: VerifiedCache::new(),
             verification: Verification::new(),
             failures: FailureLimit::new(config.auth_failures_per_minute),
-            lease: OnceLock::new(),
+            lease: None,
             messages: Rate::new(Share::of_limit(config.messages_per_second), config.burst_percent),
             packets: Rated::ALL
                 .map(|packet| Rate::new(Share::of_limit(config.packets_per_second(packet)), config.burst_percent)),
@@ -78,10 +78,11 @@ impl Admission {
         self.messages.set(share);
     }
 
-    /// From now on a share of the messages counts only while this lease is valid: a process that stood still must not go on
-    /// with what was given to others meanwhile. Once.
-    pub fn bind_message_share(&self, lease: Arc<dyn LeaseGate>) {
-        let _already = self.lease.set(lease);
+    /// The same, where a share of the messages counts only while this lease is valid: a process that stood still must not go on
+    /// with what was given to others meanwhile.
+    #[must_use]
+    pub fn with_lease(self, lease: Arc<dyn LeaseGate>) -> Self {
+        Admission { lease: Some(lease), ..self }
     }
 
     /// Messages and queries asked for so far while there was a limit, admitted or not.
@@ -320,7 +321,7 @@ impl rollcall_contracts::Admission for Admission {
     }
 
     fn charge(&self, n: u32) -> Result<(), QueryRefusal> {
-        let lease = self.lease.get();
+        let lease = self.lease.as_ref();
         if lease.is_some_and(|lease| self.messages.is_limited() && lease.serving().is_none()) {
             self.metrics.limited_messages.increment(1);
             return Err(QueryRefusal::NoGrant);

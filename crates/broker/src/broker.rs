@@ -1,12 +1,9 @@
 //! The broker of one node: its parts, and what others ask of it.
 
 use crate::{
-    BrokerConfig, ClosingSignal, Connection, OpenSocket,
+    BrokerConfig, ClosingSignal, Connection, Connections, Dependencies, Extensions, OpenSocket,
     connect::{
-        displaced_wills::DisplacedWills,
-        expiry::Expiries,
-        flapping::FlappingLimit,
-        registry::{Ended, Registry},
+        displaced_wills::DisplacedWills, expiry::Expiries, flapping::FlappingLimit, registry::Registry,
         sockets::Sockets,
     },
     events::{SessionEvents, gaps::EventGaps, system_topics::SystemTopics},
@@ -30,7 +27,7 @@ use std::{
     fmt,
     hash::{BuildHasher as _, RandomState},
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -64,10 +61,10 @@ pub struct Broker {
     /// What waits for clients that are away or slow.
     pub(crate) memory: Arc<QueueMemory>,
     pub(crate) retained: Retained,
-    pub(crate) owners: OnceLock<Arc<dyn OwnerLinks>>,
-    pub(crate) authenticators: OnceLock<Vec<Arc<dyn EnhancedAuthenticator>>>,
-    pub(crate) session_links: OnceLock<Arc<dyn SessionLinks>>,
-    pub(crate) event_progress: OnceLock<Arc<dyn EventProgress>>,
+    pub(crate) owners: Option<Arc<dyn OwnerLinks>>,
+    pub(crate) authenticators: Vec<Arc<dyn EnhancedAuthenticator>>,
+    pub(crate) session_links: Option<Arc<dyn SessionLinks>>,
+    pub(crate) event_progress: Option<Arc<dyn EventProgress>>,
     pub(crate) claim_updates: ClaimUpdates,
     /// Sessions on their way here, at most one for each CONNECT under way, and those being discarded.
     pub(crate) handovers: TaskTracker,
@@ -87,25 +84,20 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// A broker that nobody is connected to. What `sessions` keeps is resumed.
+    /// A broker that nobody is connected to.
     #[must_use]
-    pub fn new(
-        config: BrokerConfig,
-        store: Arc<dyn PresenceStore>,
-        lease: Arc<dyn LeaseGate>,
-        admission: Arc<dyn Admission>,
-        peers: Arc<dyn PeerPublisher>,
-        sessions: Arc<dyn SessionStore>,
-    ) -> Arc<Self> {
+    pub fn new(config: BrokerConfig, dependencies: Dependencies, extensions: Extensions) -> Arc<Self> {
+        let Dependencies { store, lease, admission, peers, sessions, connections } = dependencies;
+        let Extensions { routes, retained, owners, session_links, event_progress, authenticators } = extensions;
         let metrics = Arc::new(Metrics::new());
-        let subscriptions = Subscriptions::new(config.shared_strategy);
+        let subscriptions = Subscriptions::new(config.shared_strategy, routes);
         Arc::new(Broker {
             config,
             store,
             lease,
             admission,
             peers,
-            registry: Arc::new(Registry::new()),
+            registry: connections.0,
             subscriptions,
             sessions,
             sockets: Arc::new(Sockets::new(metrics.clone())),
@@ -121,11 +113,11 @@ impl Broker {
             next_number: AtomicU64::new(0),
             next_message: AtomicU64::new(RandomState::new().hash_one(())),
             memory: Arc::default(),
-            retained: Retained::default(),
-            owners: OnceLock::new(),
-            authenticators: OnceLock::new(),
-            session_links: OnceLock::new(),
-            event_progress: OnceLock::new(),
+            retained: Retained::new(retained),
+            owners,
+            authenticators,
+            session_links,
+            event_progress,
             claim_updates: ClaimUpdates::default(),
             handovers: TaskTracker::new(),
             moved_away: Notify::new(),
@@ -146,16 +138,6 @@ impl Broker {
     #[must_use]
     pub fn lease(&self) -> &Arc<dyn LeaseGate> {
         &self.lease
-    }
-
-    /// The other nodes are told of subscriptions from now on. Without this, nobody is.
-    pub fn set_routes(&self, routes: Arc<dyn RouteBoard>) {
-        self.subscriptions.set_routes(routes);
-    }
-
-    /// How far client events are told here is known from now on.
-    pub fn set_event_progress(&self, progress: Arc<dyn EventProgress>) {
-        let _ = self.event_progress.set(progress);
     }
 
     /// This node's part of the instance's connections and subscriptions from now on; `usize::MAX` for no limit.
@@ -269,19 +251,6 @@ impl Broker {
     }
 }
 
-impl ConnectionEnding for Broker {
-    fn claim_ended(&self, client_id: &ClientId, epoch: Epoch, kind: EndingKind) {
-        let Ended::Here(connection) = self.registry.claim_ended(client_id, epoch) else { return };
-        connection.claim_is_over();
-        connection.order(match kind {
-            EndingKind::Kicked if connection.epoch == epoch => Order::Kick,
-            // An earlier one was displaced by that of this epoch.
-            EndingKind::Takeover | EndingKind::Kicked => Order::Takeover,
-            EndingKind::NodeLost => Order::NodeLost,
-        });
-    }
-}
-
 impl DeliveryTarget for Broker {
     fn deliver_local(&self, message: Arc<Message>) -> Option<Duration> {
         self.deliver_part(message, &NodeDelivery::whole()).wait
@@ -307,5 +276,11 @@ impl fmt::Debug for Broker {
             .field("connections", &self.connections())
             .field("sessions_online", &self.sessions_online())
             .finish_non_exhaustive()
+    }
+}
+
+impl ConnectionEnding for Broker {
+    fn claim_ended(&self, client_id: &ClientId, epoch: Epoch, kind: EndingKind) {
+        Connections(Arc::clone(&self.registry)).claim_ended(client_id, epoch, kind);
     }
 }

@@ -78,14 +78,14 @@ impl Broker {
     }
 
     pub(crate) async fn ask_all(&self, request: &Request) -> Vec<(NodeId, Option<Reply>)> {
-        let Some(links) = self.session_links.get() else { return Vec::new() };
+        let Some(links) = self.session_links.as_ref() else { return Vec::new() };
         let asked =
             links.others().into_iter().map(async |node| (node, self.ask_one(node, request, ANSWER_WITHIN).await));
         join_all(asked).await
     }
 
     async fn ask_one(&self, node: NodeId, request: &Request, within: Duration) -> Option<Reply> {
-        let links = self.session_links.get()?;
+        let links = self.session_links.as_ref()?;
         let answer = match encode(request) {
             Ok(request) => links.ask(node, request, within).await.map_err(|error| error.to_string()),
             Err(error) => Err(error),

@@ -49,7 +49,9 @@ impl Broker {
         *self.elsewhere.lock() = elsewhere;
         self.draining.store(true, Ordering::SeqCst);
         self.sockets.close_pending();
-        let connections = self.registry.connections();
+        let mut connections = self.registry.connections();
+        // The oldest first.
+        connections.sort_unstable_by_key(|connection| connection.number);
         let told = connections.len();
         let waves = self.config.drain_waves.max(1);
         let wave_size = told.div_ceil(usize::try_from(waves).unwrap_or(1)).max(1);

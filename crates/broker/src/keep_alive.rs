@@ -20,7 +20,7 @@ impl Broker {
             let (true, Some(epoch)) = (status.online, status.epoch) else { return Err(KeepAliveError::NotConnected) };
             let mut changed = self.change_keep_alive_here(client_id, epoch, keep_alive_s).await;
             if changed == Err(KeepAliveError::NotConnected)
-                && let (Some(node), Some(owners)) = (&status.node, self.owners.get())
+                && let (Some(node), Some(owners)) = (&status.node, self.owners.as_ref())
             {
                 changed = owners.change_keep_alive(node, client_id, epoch, keep_alive_s).await;
             }

@@ -26,6 +26,18 @@ pub struct PeerCall {
 pub trait PeerHandler: Send + Sync + 'static {
     /// Answers one call. An `Err` text reaches the caller as [`CallError::Refused`].
     async fn handle(&self, call: PeerCall) -> Result<Bytes, String>;
+
+    /// Installs a snapshot that a peer has sent whole. Runs on a thread of its own and may keep it busy; the future is dropped
+    /// when the sender gives up.
+    async fn install_snapshot(&self, _from: NodeId, _group: u32, _head: Bytes, _data: Bytes) -> Result<Bytes, String> {
+        Err("this node takes no snapshots".to_owned())
+    }
+
+    /// Answers a node that asks to become a member: the facts it starts with, no longer than a hello, or why it is refused.
+    /// It must not block; the future is dropped when the node gives up.
+    async fn join(&self, _request: Bytes) -> Result<Bytes, String> {
+        Err("this node takes no members".to_owned())
+    }
 }
 
 /// The way to the peers.

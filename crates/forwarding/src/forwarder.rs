@@ -20,7 +20,7 @@ use rollcall_types::{ClientId, Home, Incarnation, Message, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -32,12 +32,11 @@ use tokio_util::sync::CancellationToken;
 pub const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
 /// Hands publishes of this node's clients to the other nodes that want them, and tells those what is wanted here.
-#[derive(Default)]
 pub struct Forwarder {
-    streams: OnceLock<OutgoingStreams>,
+    streams: OutgoingStreams,
     routes: Arc<Routes>,
     begun: watch::Sender<Incarnation>,
-    me: OnceLock<NodeId>,
+    me: NodeId,
 }
 
 /// What is told and what was told. Where both are locked, `own` comes first.
@@ -89,8 +88,10 @@ impl StreamOpening for Routes {
 
 impl Forwarder {
     /// Members of shared groups are chosen by this strategy.
-    pub fn new(strategy: Strategy) -> Self {
-        Forwarder { routes: Arc::new(Routes::new(strategy)), ..Forwarder::default() }
+    pub fn new(me: NodeId, mesh: Arc<Mesh>, strategy: Strategy) -> Self {
+        let routes = Arc::new(Routes::new(strategy));
+        routes.told.write().identify(me);
+        Forwarder { streams: OutgoingStreams::new(mesh, routes.clone()), routes, begun: watch::Sender::default(), me }
     }
 
     /// For what peers tell.
@@ -98,25 +99,9 @@ impl Forwarder {
         self.routes.clone()
     }
 
-    /// The links exist from now on.
-    pub fn set_mesh(&self, mesh: Arc<Mesh>) {
-        let _ = self.streams.set(OutgoingStreams::new(mesh, self.routes.clone()));
-    }
-
-    /// Who this node is, from now on.
-    pub fn identify(&self, me: NodeId) {
-        let _ = self.me.set(me);
-        self.routes.told.write().identify(me);
-    }
-
-    /// Who this node is. Nobody is served before it is known.
-    fn me(&self) -> NodeId {
-        self.me.get().copied().unwrap_or_default()
-    }
-
     /// The other members, and the incarnation of this node that serves, or may soon.
     pub fn set_members(&self, me: Option<Incarnation>, members: &BTreeMap<NodeId, Standing>) {
-        let Some(streams) = self.streams.get() else { return };
+        let streams = &self.streams;
         let me = me.unwrap_or_default();
         let live: BTreeMap<NodeId, Incarnation> = members
             .iter()
@@ -147,14 +132,12 @@ impl Forwarder {
 
     /// The other nodes that serve, or may soon.
     pub(crate) fn live(&self) -> Vec<NodeId> {
-        self.streams.get().map(|streams| streams.peers().into_iter().collect()).unwrap_or_default()
+        self.streams.peers().into_iter().collect()
     }
 
     /// Returns once the node has taken what was queued for it before, or is live no more.
     pub(crate) async fn flush(&self, node: NodeId) {
-        if let Some(streams) = self.streams.get()
-            && let Ok(sent) = streams.send(node, Bytes::new()).await
-        {
+        if let Ok(sent) = self.streams.send(node, Bytes::new()).await {
             let _ = sent.taken().await;
         }
     }
@@ -178,14 +161,12 @@ impl Forwarder {
 
     /// Ends all streams; what waits is lost.
     pub async fn shutdown(&self) {
-        if let Some(streams) = self.streams.get() {
-            streams.shutdown().await;
-        }
+        self.streams.shutdown().await;
     }
 
     /// Queues a message for a peer, waiting for room. `None` when the peer is live no more.
     async fn send(&self, to: NodeId, item: Bytes) -> Option<Sent> {
-        self.streams.get()?.send(to, item).await.ok()
+        self.streams.send(to, item).await.ok()
     }
 
     /// To those that came to want a message while it was queued for others. A session may be moving, and its new node may
@@ -219,11 +200,9 @@ impl Forwarder {
     fn tell(&self, change: impl FnOnce(&mut LocalRoutes) -> Option<Bytes>) {
         // Queued under the lock, so that changes leave in the order of their numbers.
         let mut own = self.routes.own.lock();
-        if let Some(item) = change(&mut own)
-            && let Some(streams) = self.streams.get()
-        {
-            for peer in streams.peers() {
-                let _ = streams.try_send_untold(peer, item.clone());
+        if let Some(item) = change(&mut own) {
+            for peer in self.streams.peers() {
+                let _ = self.streams.try_send_untold(peer, item.clone());
             }
         }
     }
@@ -250,7 +229,7 @@ impl RouteBoard for Forwarder {
     }
 
     fn announce(&self) -> Option<Announced> {
-        let streams = self.streams.get()?;
+        let streams = &self.streams;
         let own = self.routes.own.lock();
         let peers = streams.peers();
         if peers.is_empty() {
@@ -282,7 +261,7 @@ impl PeerPublisher for Forwarder {
 
     fn spread_about(&self, topic: &str, about: &ClientId) -> FanOut {
         let view = Some(self.routes.view());
-        FanOut { view, ..self.routes.told.read().spread_about(topic, about, self.me()) }
+        FanOut { view, ..self.routes.told.read().spread_about(topic, about, self.me) }
     }
 
     fn choose_again(&self, unserved: &Unserved) -> Option<Home> {
@@ -293,9 +272,9 @@ impl PeerPublisher for Forwarder {
         if peers.is_empty() {
             return;
         }
-        let (Some(streams), Some(items)) = (self.streams.get(), Items::of(&message)) else { return };
+        let Some(items) = Items::of(&message) else { return };
         for (peer, part) in peers {
-            if streams.try_send_untold(peer, items.for_part(&part)) == Err(NotQueued::Full) {
+            if self.streams.try_send_untold(peer, items.for_part(&part)) == Err(NotQueued::Full) {
                 metrics::counter!("rollcall_messages_dropped_total", "reason" => "peer_queue_full").increment(1);
             }
         }
@@ -311,11 +290,11 @@ impl PeerPublisher for Forwarder {
         let mut without_room = Vec::new();
         for (place, (peer, part)) in peers.iter().enumerate() {
             let item = items.for_part(part);
-            let queued = self.streams.get().map(|streams| streams.try_send(*peer, item.clone()));
-            if matches!(queued, Some(Err(NotQueued::Full))) {
+            let queued = self.streams.try_send(*peer, item.clone());
+            if matches!(queued, Err(NotQueued::Full)) {
                 without_room.push((place, *peer, item));
             }
-            sent.push(queued.and_then(Result::ok));
+            sent.push(queued.ok());
         }
         if without_room.is_empty() && !self.has_news(view) {
             return charge(peers, sent).queued();

@@ -78,8 +78,7 @@ impl Node {
         let answers = Arc::new(Answers::default());
         let mesh = Arc::new(Mesh::start(config, answers.clone(), Arc::new(NoHello)).unwrap());
         mesh.identify(NodeId(id), "c1".to_owned());
-        let forwarder = Arc::new(Forwarder::default());
-        forwarder.set_mesh(mesh.clone());
+        let forwarder = Arc::new(Forwarder::new(NodeId(id), mesh.clone(), rollcall_routing::Strategy::default()));
         Node { id: NodeId(id), mesh, answers, forwarder, sessions: Arc::default() }
     }
 

@@ -3,9 +3,9 @@
 
 use crate::{
     body::Body,
-    config::Dependencies,
+    config::Probes,
     console,
-    data_plane::worker::{Worker, WorkerFactory, whole},
+    data_plane::worker::{WorkerFactory, WorkerThread, whole},
     error_response::{Problem, READ_METHODS},
     management,
     request::proxies::name_client,
@@ -31,6 +31,7 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub(crate) struct AdminFactory {
     /// Larger questions are answered as on the data plane, within the same bounds.
     pub(crate) data_plane: WorkerFactory,
+    pub(crate) probes: Probes,
 }
 
 impl ServiceFactory<Request> for AdminFactory {
@@ -42,13 +43,14 @@ impl ServiceFactory<Request> for AdminFactory {
     type Future = Ready<Result<AdminService, ()>>;
 
     fn new_service(&self, _: AppConfig) -> Self::Future {
-        ready(Ok(AdminService { worker: Rc::new(Worker::new(&self.data_plane)) }))
+        ready(Ok(AdminService { worker: Rc::new(WorkerThread::new(&self.data_plane)), probes: self.probes.clone() }))
     }
 }
 
 /// Answers admin requests: probes and metrics at once.
 pub(crate) struct AdminService {
-    worker: Rc<Worker>,
+    worker: Rc<WorkerThread>,
+    probes: Probes,
 }
 
 impl Service<Request> for AdminService {
@@ -61,7 +63,7 @@ impl Service<Request> for AdminService {
     }
 
     fn call(&self, mut request: Request) -> Self::Future {
-        name_client(&mut request, &self.worker.proxies);
+        name_client(&mut request, &self.worker.factory.proxies);
         if request.path().starts_with(management::PREFIX) {
             let worker = Rc::clone(&self.worker);
             return Box::pin(async move { Ok(management::respond(&worker, &mut request).await) });
@@ -79,16 +81,16 @@ struct ReadyBody<'a> {
 
 impl AdminService {
     fn respond(&self, method: &Method, path: &str) -> Response<Bytes> {
-        let page: fn(&Dependencies) -> Response<Bytes> = match path {
+        let page: fn(&Probes) -> Response<Bytes> = match path {
             "/healthz" => |_| page(StatusCode::OK, TEXT, Bytes::from_static(b"ok")),
-            "/readyz" => |parts| readiness(&parts.readiness.report()),
-            "/metrics" => |parts| page(StatusCode::OK, PROMETHEUS_TEXT, Bytes::from((parts.metrics)())),
+            "/readyz" => |probes| readiness(&probes.readiness.report()),
+            "/metrics" => |probes| page(StatusCode::OK, PROMETHEUS_TEXT, Bytes::from((probes.metrics)())),
             _ => return Problem::NO_SUCH_ADMIN_PAGE.response(),
         };
         match *method {
-            Method::GET | Method::HEAD => page(&self.worker.parts),
+            Method::GET | Method::HEAD => page(&self.probes),
             // The usual question of HAProxy, which takes 405 for "down".
-            Method::OPTIONS if path != "/metrics" => page(&self.worker.parts),
+            Method::OPTIONS if path != "/metrics" => page(&self.probes),
             _ => Problem::method_not_allowed(READ_METHODS).response(),
         }
     }

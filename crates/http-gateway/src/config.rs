@@ -117,7 +117,16 @@ impl Default for PublishLimits {
 /// Renders all metrics as Prometheus text, format 0.0.4.
 pub type RenderMetrics = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// What the gateway asks.
+/// What the admin listener answers from the first moment on.
+#[derive(Clone)]
+pub struct Probes {
+    /// What `/readyz` says.
+    pub readiness: Arc<dyn Readiness>,
+    /// What `/metrics` says.
+    pub metrics: RenderMetrics,
+}
+
+/// What the gateway asks once the node is a member of its cluster.
 #[derive(Clone)]
 pub struct Dependencies {
     /// Answers the question. Its futures are polled on the gateway's threads.
@@ -152,10 +161,6 @@ pub struct Dependencies {
     pub authenticators: Arc<[ConfiguredAuthenticator]>,
     /// What this node logs.
     pub log_level: Arc<dyn LogLevel>,
-    /// What `/readyz` says.
-    pub readiness: Arc<dyn Readiness>,
-    /// What `/metrics` says.
-    pub metrics: RenderMetrics,
     /// Password verification and the work for larger questions run here, never on the gateway's threads.
     pub runtime: tokio::runtime::Handle,
 }

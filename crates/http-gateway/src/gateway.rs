@@ -3,7 +3,7 @@
 
 use crate::{
     admin::AdminFactory,
-    config::{Dependencies, GatewayConfig, Listen},
+    config::{Dependencies, GatewayConfig, Listen, Probes},
     data_plane::worker::WorkerFactory,
     error::GatewayError,
     request::{client_certificate, connection_number},
@@ -18,7 +18,7 @@ use rollcall_tls::Certificates;
 use std::{
     io,
     net::{SocketAddr, TcpListener},
-    sync::{Arc, mpsc},
+    sync::{Arc, OnceLock, mpsc},
     thread::{self, JoinHandle},
     time::Duration,
 };
@@ -61,11 +61,15 @@ struct Started {
 
 impl Gateway {
     /// Opens the listeners and serves them on threads of its own. Blocks only until they are open. The metrics
-    /// recorder must be installed before.
+    /// recorder must be installed before. Until `parts` is filled, everything that needs them is answered with 503.
     ///
     /// # Errors
     /// When a listener cannot be opened, the certificate is unusable or the thread cannot be started; nothing runs then.
-    pub fn start(config: GatewayConfig, parts: Dependencies) -> Result<Gateway, GatewayError> {
+    pub fn start(
+        config: GatewayConfig,
+        probes: Probes,
+        parts: Arc<OnceLock<Dependencies>>,
+    ) -> Result<Gateway, GatewayError> {
         if config.http.is_none() && config.https.is_none() && config.admin.is_none() {
             return Err(GatewayError::NoListener);
         }
@@ -74,7 +78,7 @@ impl Gateway {
         let (sender, receiver) = mpsc::sync_channel(1);
         let thread = thread::Builder::new()
             .name("http-gateway".into())
-            .spawn(move || System::new().block_on(run(config, parts, sender)))
+            .spawn(move || System::new().block_on(run(config, probes, parts, sender)))
             .map_err(|error| GatewayError::Thread(error.to_string()))?;
         let (addresses, handles) =
             receiver.recv().map_err(|_| GatewayError::Thread("it ended before it listened".into()))??;
@@ -125,8 +129,13 @@ impl Drop for Gateway {
 
 type StartReport = Result<(Addresses, Vec<ServerHandle>), GatewayError>;
 
-async fn run(config: GatewayConfig, parts: Dependencies, sender: mpsc::SyncSender<StartReport>) {
-    let Started { addresses, servers } = match open(config, parts) {
+async fn run(
+    config: GatewayConfig,
+    probes: Probes,
+    parts: Arc<OnceLock<Dependencies>>,
+    sender: mpsc::SyncSender<StartReport>,
+) {
+    let Started { addresses, servers } = match open(config, probes, parts) {
         Ok(started) => started,
         Err(error) => {
             // The receiver waits in `start`; were it gone, nobody could be told.
@@ -145,7 +154,7 @@ async fn run(config: GatewayConfig, parts: Dependencies, sender: mpsc::SyncSende
     }
 }
 
-fn open(config: GatewayConfig, parts: Dependencies) -> Result<Started, GatewayError> {
+fn open(config: GatewayConfig, probes: Probes, parts: Arc<OnceLock<Dependencies>>) -> Result<Started, GatewayError> {
     let factory = WorkerFactory::new(&config, parts);
     let data_plane = factory.clone();
     // Everything that can fail comes first: a server that runs cannot be taken back.
@@ -195,7 +204,7 @@ fn open(config: GatewayConfig, parts: Dependencies) -> Result<Started, GatewayEr
 
     let mut admin_server = None;
     if let Some((listener, _)) = admin {
-        let factory = AdminFactory { data_plane };
+        let factory = AdminFactory { data_plane, probes };
         let server = HttpServer::new(move || factory.clone())
             .workers(1)
             .max_connections(ADMIN_CONNECTIONS_MAX)

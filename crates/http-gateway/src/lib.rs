@@ -28,6 +28,6 @@ mod reference_test;
 mod request;
 mod response;
 
-pub use config::{Dependencies, GatewayConfig, Listen, PublishLimits, RenderMetrics};
+pub use config::{Dependencies, GatewayConfig, Listen, Probes, PublishLimits, RenderMetrics};
 pub use error::GatewayError;
 pub use gateway::{Addresses, Gateway};

@@ -2,7 +2,7 @@
 
 use crate::{
     limits::{CALL_QUEUE_MAX_DEFAULT, CALL_QUEUE_MAX_MAX, CLUSTER_NAME_BYTES_MAX},
-    transport::dial::Resolve,
+    transport::resolve::Resolve,
 };
 use rollcall_types::NodeName;
 use std::{
@@ -148,7 +148,7 @@ impl MeshConfig {
             tls: None,
             me: NodeIdentity { name },
             call_queue_max: CALL_QUEUE_MAX_DEFAULT,
-            resolver: Arc::new(crate::transport::dial::SystemResolver),
+            resolver: Arc::new(crate::transport::resolve::SystemResolver),
         }
     }
 

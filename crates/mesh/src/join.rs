@@ -10,15 +10,6 @@ use rollcall_contracts::CallError;
 use rollcall_proto::{JoinReply, JoinRequest, join_reply, mesh_client::MeshClient};
 use tonic::Status;
 
-/// Decides about nodes that ask to become members.
-#[async_trait::async_trait]
-pub trait JoinHandler: Send + Sync + 'static {
-    /// The facts the node starts with, or a sentence why it is no member now, which reaches it as
-    /// [`CallError::Refused`]. At most [`HELLO_BYTES_MAX`] bytes. It must not block; the future is dropped when the node
-    /// gives up.
-    async fn join(&self, request: Bytes) -> Result<Bytes, String>;
-}
-
 /// Asks on a connection that has proved itself. Bounded by the caller.
 pub(crate) async fn ask(dialled: Dialled, request: Bytes) -> Result<Bytes, CallError> {
     let mut client = MeshClient::new(dialled.channel)
@@ -40,10 +31,7 @@ pub(crate) async fn answer(local: &Local, request: JoinRequest) -> Result<JoinRe
         sentence.truncate(sentence.floor_char_boundary(REFUSAL_BYTES_MAX));
         JoinReply { result: Some(join_reply::Result::Refused(sentence)) }
     };
-    let Some(handler) = local.joins.get() else {
-        return Ok(refused("this node takes no members yet: it is still starting".to_owned()));
-    };
-    match handler.join(request.request).await {
+    match local.handler.join(request.request).await {
         Ok(payload) if payload.len() > HELLO_BYTES_MAX => {
             tracing::error!(bytes = payload.len(), "the facts for a new member are too large to send");
             Err(Status::internal("the facts for a new member are too large to send"))

@@ -22,16 +22,15 @@ mod streams;
 mod transport;
 
 pub use config::{ConfigError, Listen, MeshConfig, MeshTls, NodeIdentity};
-pub use join::JoinHandler;
 pub use limits::{
     CALL_DEADLINE_MAX, CALL_QUEUE_MAX_DEFAULT, HELLO_BYTES_MAX, LANE_QUEUE_MAX, LANES_PER_LINK_MAX, PAYLOAD_BYTES_MAX,
     SNAPSHOT_BYTES_MAX, SNAPSHOT_HEAD_BYTES_MAX, SNAPSHOT_PIECE_BYTES_MAX, STREAM_ITEM_BYTES_MAX,
 };
 pub use links::link::Answer;
-pub use mesh::{HelloSource, Mesh, MeshError};
+pub use local::HelloSource;
+pub use mesh::{Mesh, MeshError};
 pub use relay::next_hops::NextHop;
-pub use snapshot::SnapshotHandler;
 pub use streams::incoming::{IncomingStreams, StreamTarget, Taken};
 pub use streams::outgoing::{OutgoingStreams, StreamOpening};
 pub use streams::queue::{NotQueued, Sent};
-pub use transport::dial::{Resolve, SystemResolver};
+pub use transport::resolve::{Resolve, SystemResolver};

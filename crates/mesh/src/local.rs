@@ -2,28 +2,26 @@
 
 use crate::{
     config::{MeshTls, is_loopback},
-    join::JoinHandler,
     limits::{NO_LINK_TOLD_EVERY, SNAPSHOTS_AT_ONCE_MAX},
-    links::{inbound::InboundLinks, peers::Peers, return_links::ReturnLinks},
-    mesh::HelloSource,
     metrics::Metrics,
-    relay::next_hops::NextHops,
-    snapshot::SnapshotHandler,
-    transport::{dial::Resolve, secret::Secret},
+    transport::{resolve::Resolve, secret::Secret},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::PeerHandler;
 use rollcall_types::{NodeId, NodeName};
-use std::{
-    collections::BTreeSet,
-    net::IpAddr,
-    sync::{Arc, OnceLock},
-};
+use std::{net::IpAddr, sync::Arc};
 use tokio::{
     sync::{Semaphore, watch},
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// Gives the node's present hello: what others may hear before ids are known. Opaque to the mesh; at most
+/// [`HELLO_BYTES_MAX`](crate::HELLO_BYTES_MAX) bytes. Called on the network's tasks: it must not block.
+pub trait HelloSource: Send + Sync + 'static {
+    /// The encoded hello.
+    fn hello(&self) -> Vec<u8>;
+}
 
 /// Who this node is, once that is known.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,15 +40,8 @@ pub(crate) struct Local {
     pub(crate) resolver: Arc<dyn Resolve>,
     pub(crate) handler: Arc<dyn PeerHandler>,
     pub(crate) hello: Arc<dyn HelloSource>,
-    pub(crate) snapshots: OnceLock<Arc<dyn SnapshotHandler>>,
-    pub(crate) joins: OnceLock<Arc<dyn JoinHandler>>,
     pub(crate) snapshot_room: Arc<Semaphore>,
     pub(crate) identity: watch::Sender<Option<Identity>>,
-    pub(crate) connected: watch::Sender<BTreeSet<NodeId>>,
-    pub(crate) peers: Peers,
-    pub(crate) ways: NextHops,
-    pub(crate) inbound: InboundLinks,
-    pub(crate) returns: ReturnLinks,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) tasks: TaskTracker,
     pub(crate) ended: CancellationToken,
@@ -80,15 +71,8 @@ impl Local {
             resolver: parts.resolver,
             handler: parts.handler,
             hello: parts.hello,
-            snapshots: OnceLock::new(),
-            joins: OnceLock::new(),
             snapshot_room: Arc::new(Semaphore::new(SNAPSHOTS_AT_ONCE_MAX)),
             identity: watch::Sender::new(None),
-            connected: watch::Sender::new(BTreeSet::new()),
-            peers: Peers::default(),
-            ways: NextHops::default(),
-            inbound: InboundLinks::default(),
-            returns: ReturnLinks::default(),
             metrics: Arc::new(Metrics::new()),
             tasks: TaskTracker::new(),
             ended: CancellationToken::new(),
@@ -113,17 +97,5 @@ impl Local {
         }
         *told = Some(Instant::now());
         tracing::warn!(why, "a connection of another node is refused");
-    }
-
-    /// Looks again whether there is a link to a peer, after one has come or gone.
-    pub(crate) fn look_at(&self, id: NodeId) {
-        // Within, so that the last one to look notes the last state.
-        self.connected.send_if_modified(|set| {
-            let is_up = self.peers.get(id).is_some_and(|peer| peer.is_up(self));
-            if is_up { set.insert(id) } else { set.remove(&id) }
-        });
-        self.ways.look(&self.connected);
-        let count = u32::try_from(self.connected.borrow().len()).unwrap_or(u32::MAX);
-        self.metrics.links.set(f64::from(count));
     }
 }

@@ -2,15 +2,12 @@
 
 use crate::{
     config::{ConfigError, Listen, MeshConfig, MeshTls},
-    join::{self, JoinHandler},
+    join,
     limits::{CALL_DEADLINE_MAX, SHUTDOWN_WAIT},
-    links::link::Answer,
-    local::{Dependencies, Identity, Local},
-    relay::{
-        choice,
-        next_hops::{self, NextHop},
-    },
-    snapshot::{self, Outgoing, SnapshotHandler},
+    links::{link::Answer, outbound, table::Links},
+    local::{Dependencies, HelloSource, Identity, Local},
+    relay::{choice, next_hops::NextHop},
+    snapshot::{self, Outgoing},
     transport::{dial, listen, secret::Secret},
 };
 use async_trait::async_trait;
@@ -26,13 +23,6 @@ use std::{
     time::Duration,
 };
 use tokio::sync::watch;
-
-/// Gives the node's present hello: what others may hear before ids are known. Opaque to the mesh; at most
-/// [`HELLO_BYTES_MAX`](crate::HELLO_BYTES_MAX) bytes. Called on the network's tasks: it must not block.
-pub trait HelloSource: Send + Sync + 'static {
-    /// The encoded hello.
-    fn hello(&self) -> Vec<u8>;
-}
 
 /// Why a mesh does not start.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +48,7 @@ pub enum MeshError {
 
 /// The links of this node to the others. Everything ends with [`Mesh::shutdown`], or at the latest when it is dropped.
 pub struct Mesh {
-    local: Arc<Local>,
+    links: Arc<Links>,
     address: SocketAddr,
 }
 
@@ -93,7 +83,7 @@ impl Mesh {
         let listener = bind(config.listen)?;
         let failed = |source| MeshError::Listen { address: "the bound listener".to_owned(), source };
         let address = listener.local_addr().map_err(failed)?;
-        let local = Arc::new(Local::new(Dependencies {
+        let links = Arc::new(Links::new(Local::new(Dependencies {
             name: config.me.name,
             cluster_name: config.cluster_name,
             secret: config.secret.as_deref().map(Secret::new),
@@ -102,11 +92,11 @@ impl Mesh {
             resolver: config.resolver,
             handler,
             hello,
-        }));
-        let server = listen::server(&local).map_err(|e| MeshError::Tls(dial::with_causes(&e)))?;
-        local.tasks.spawn(listen::run(Arc::clone(&local), listener, server));
-        local.tasks.spawn(choice::run(Arc::clone(&local)));
-        Ok(Mesh { local, address })
+        })));
+        let server = listen::server(&links.local).map_err(|e| MeshError::Tls(dial::with_causes(&e)))?;
+        links.local.tasks.spawn(listen::run(Arc::clone(&links), listener, server));
+        links.local.tasks.spawn(choice::run(Arc::clone(&links)));
+        Ok(Mesh { links, address })
     }
 
     /// Where it listens.
@@ -119,34 +109,20 @@ impl Mesh {
     /// links begin anew.
     pub fn identify(&self, me: NodeId, cluster_id: String) {
         let identity = Some(Identity { me, cluster_id });
-        let former = self.local.identity.borrow().clone();
+        let former = self.links.local.identity.borrow().clone();
         if former != identity {
-            self.local.identity.send_replace(identity);
+            self.links.local.identity.send_replace(identity);
             if former.is_some() {
-                self.local.inbound.end_all();
-                self.local.returns.end_all("this node has another id now");
+                self.links.inbound.end_all();
+                self.links.returns.end_all("this node has another id now");
             }
-        }
-    }
-
-    /// Sets where the snapshots of peers go; the first one counts.
-    pub fn set_snapshot_handler(&self, handler: Arc<dyn SnapshotHandler>) {
-        if self.local.snapshots.set(handler).is_err() {
-            tracing::error!("the snapshot handler is set already");
-        }
-    }
-
-    /// Sets who decides about new members; the first one counts.
-    pub fn set_join_handler(&self, handler: Arc<dyn JoinHandler>) {
-        if self.local.joins.set(handler).is_err() {
-            tracing::error!("the join handler is set already");
         }
     }
 
     /// The peers to keep links to, with the `host:port` to dial. Those no longer named are let go; an address that has
     /// changed counts from the next dial on, which comes at once when there is no link.
     pub fn set_peers(&self, peers: BTreeMap<NodeId, String>) {
-        self.local.peers.set(&self.local, peers);
+        outbound::set_peers(&self.links, peers);
     }
 
     /// Uses other certificates for all connections from now on; present ones go on.
@@ -154,11 +130,11 @@ impl Mesh {
     /// # Errors
     /// When they cannot be used; the former ones stay. When the mesh was started without TLS.
     pub fn renew_tls(&self, tls: MeshTls) -> Result<(), MeshError> {
-        if self.local.tls.borrow().is_none() {
+        if self.links.local.tls.borrow().is_none() {
             return Err(MeshError::Tls("the mesh was started without TLS".to_owned()));
         }
         tls.check()?;
-        self.local.tls.send_replace(Some(tls));
+        self.links.local.tls.send_replace(Some(tls));
         Ok(())
     }
 
@@ -168,7 +144,7 @@ impl Mesh {
     /// `Unreachable` when there is no such answer, `Refused` with the peer's sentence.
     pub async fn hello(&self, address: &str, deadline: Duration) -> Result<Vec<u8>, CallError> {
         let deadline = deadline.min(CALL_DEADLINE_MAX);
-        match tokio::time::timeout(deadline, dial::dial(&self.local, address, None)).await {
+        match tokio::time::timeout(deadline, dial::dial(&self.links.local, address, None)).await {
             Ok(Ok(dialled)) => Ok(dialled.hello.to_vec()),
             Ok(Err(error)) => Err(error.into()),
             Err(_) => {
@@ -184,7 +160,7 @@ impl Mesh {
     /// asking again is harmless.
     pub async fn join(&self, address: &str, request: Bytes, deadline: Duration) -> Result<Bytes, CallError> {
         let deadline = deadline.min(CALL_DEADLINE_MAX);
-        let asking = async { join::ask(dial::dial(&self.local, address, None).await?, request).await };
+        let asking = async { join::ask(dial::dial(&self.links.local, address, None).await?, request).await };
         let late = || CallError::Unknown(format!("{address} gave no answer within {} ms", deadline.as_millis()));
         tokio::time::timeout(deadline, asking).await.unwrap_or_else(|_| Err(late()))
     }
@@ -222,9 +198,9 @@ impl Mesh {
     ) -> Result<Answer, CallError> {
         let traceparent = trace::traceparent();
         let request = Request { kind, group, lane, deadline_ms: 0, payload, relayed: None, traceparent };
-        let begun = next_hops::begin(&self.local, to, request, deadline);
+        let begun = self.links.begin(to, request, deadline);
         if begun.is_err() {
-            self.local.metrics.call(&begun);
+            self.links.local.metrics.call(&begun);
         }
         begun
     }
@@ -242,12 +218,12 @@ impl Mesh {
         data: impl Into<Bytes> + Send,
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
-        let Some(peer) = self.local.peers.get(to) else {
+        let Some(peer) = self.links.peers.get(to) else {
             return Err(CallError::Unreachable(format!("node {to} is no peer of this node")));
         };
         let snapshot = Outgoing { to, address: peer.address(), group, head, data: data.into() };
-        let sending = snapshot::send(&self.local, snapshot, deadline.min(CALL_DEADLINE_MAX));
-        match self.local.ended.run_until_cancelled(sending).await {
+        let sending = snapshot::send(&self.links.local, snapshot, deadline.min(CALL_DEADLINE_MAX));
+        match self.links.local.ended.run_until_cancelled(sending).await {
             Some(outcome) => outcome,
             None => Err(CallError::Unknown("this node's mesh has ended".to_owned())),
         }
@@ -256,33 +232,33 @@ impl Mesh {
     /// Whether there is a link to the peer, whoever dialled it.
     #[must_use]
     pub fn is_connected(&self, peer: NodeId) -> bool {
-        self.local.connected.borrow().contains(&peer)
+        self.links.connected.borrow().contains(&peer)
     }
 
     /// The peers whose links are up, as they change.
     #[must_use]
     pub fn connected_watch(&self) -> watch::Receiver<BTreeSet<NodeId>> {
-        self.local.connected.subscribe()
+        self.links.connected.subscribe()
     }
 
     /// The peers that calls have a way to, as they change.
     #[must_use]
     pub fn reached_watch(&self) -> watch::Receiver<BTreeMap<NodeId, NextHop>> {
-        self.local.ways.reached()
+        self.links.ways.reached()
     }
 
     /// The peers that calls go to over a relay, each with that node.
     #[must_use]
     pub fn relayed(&self) -> BTreeMap<NodeId, NodeId> {
-        self.local.ways.relayed()
+        self.links.ways.relayed()
     }
 
     /// Ends all links, connections and tasks, and waits for them: for 5 seconds at most. Calls under way are unknown.
     pub async fn shutdown(&self) {
-        self.local.ended.cancel();
-        self.local.tasks.close();
-        if tokio::time::timeout(SHUTDOWN_WAIT, self.local.tasks.wait()).await.is_err() {
-            tracing::warn!(tasks = self.local.tasks.len(), "mesh tasks did not end in time");
+        self.links.local.ended.cancel();
+        self.links.local.tasks.close();
+        if tokio::time::timeout(SHUTDOWN_WAIT, self.links.local.tasks.wait()).await.is_err() {
+            tracing::warn!(tasks = self.links.local.tasks.len(), "mesh tasks did not end in time");
         }
     }
 }
@@ -313,13 +289,13 @@ impl PeerLinks for Mesh {
     }
 
     fn is_reached(&self, peer: NodeId) -> bool {
-        self.local.ways.way(peer).is_some()
+        self.links.ways.way(peer).is_some()
     }
 }
 
 impl Drop for Mesh {
     fn drop(&mut self) {
-        self.local.ended.cancel();
+        self.links.local.ended.cancel();
     }
 }
 

@@ -6,10 +6,10 @@ use crate::{
         SNAPSHOT_HEAD_BYTES_MAX, SNAPSHOT_PIECE_BYTES_MAX, SNAPSHOT_PIECE_WAIT,
     },
     local::Local,
-    transport::{dial, endpoint::version_refusal},
+    transport::dial::{self, version_refusal},
 };
 use bytes::Bytes;
-use rollcall_contracts::CallError;
+use rollcall_contracts::{CallError, PeerHandler};
 use rollcall_proto::{
     PROTOCOL_VERSION, SnapshotChunk, SnapshotHead, SnapshotReply, mesh_client::MeshClient, snapshot_chunk,
     snapshot_reply,
@@ -18,15 +18,6 @@ use rollcall_types::NodeId;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Status, Streaming};
-
-/// Takes a snapshot that a peer has sent whole.
-#[async_trait::async_trait]
-pub trait SnapshotHandler: Send + Sync + 'static {
-    /// Installs it. `head` and the answer are the Raft shell's; an `Err` text reaches the sender as
-    /// [`CallError::Refused`]. Runs on a thread of its own and may keep it busy; the future is dropped when the sender
-    /// gives up.
-    async fn install_snapshot(&self, from: NodeId, group: u32, head: Bytes, data: Bytes) -> Result<Bytes, String>;
-}
 
 /// What is sent.
 pub(crate) struct Outgoing {
@@ -92,9 +83,6 @@ pub(crate) async fn receive(
     mut stream: Streaming<SnapshotChunk>,
 ) -> Result<SnapshotReply, Status> {
     let refused = |sentence: String| Ok(SnapshotReply { result: Some(snapshot_reply::Result::Refused(sentence)) });
-    let Some(handler) = local.snapshots.get() else {
-        return refused("this node does not take snapshots yet".to_owned());
-    };
     let Ok(room) = Arc::clone(&local.snapshot_room).try_acquire_owned() else {
         local.metrics.snapshots_full.increment(1);
         return refused("this node receives as many snapshots as it can".to_owned());
@@ -123,7 +111,7 @@ pub(crate) async fn receive(
         return Err(Status::invalid_argument("the snapshot goes on beyond its announced size"));
     }
     local.metrics.snapshot_received.increment(head.data_bytes);
-    match install(local, Arc::clone(handler), room, (from, head.group, head.head, Bytes::from(data))).await? {
+    match install(local, Arc::clone(&local.handler), room, (from, head.group, head.head, Bytes::from(data))).await? {
         Ok(payload) => Ok(SnapshotReply { result: Some(snapshot_reply::Result::Payload(payload)) }),
         Err(mut sentence) => {
             sentence.truncate(sentence.floor_char_boundary(REFUSAL_BYTES_MAX));
@@ -136,7 +124,7 @@ pub(crate) async fn receive(
 /// it would hold up the connection's own task, whose silence the sender takes for death.
 async fn install(
     local: &Local,
-    handler: Arc<dyn SnapshotHandler>,
+    handler: Arc<dyn PeerHandler>,
     room: OwnedSemaphorePermit,
     (from, group, head, data): (NodeId, u32, Bytes, Bytes),
 ) -> Result<Result<Bytes, String>, Status> {

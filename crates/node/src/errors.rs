@@ -1,5 +1,8 @@
 //! Why a node does not start.
 
+use rollcall_cluster::Objection;
+use rollcall_serving::ServeError;
+
 /// What ends a start; each sentence says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -74,4 +77,17 @@ pub enum StartError {
     /// A fault of the program.
     #[error("{0}")]
     Internal(String),
+}
+
+impl From<ServeError> for StartError {
+    fn from(error: ServeError) -> Self {
+        match error {
+            ServeError::Objected(Objection::InUse { .. }) => StartError::DirectoryInUse,
+            ServeError::Objected(Objection::Departed) => StartError::Departed,
+            ServeError::Objected(Objection::Remade { cluster_id }) => StartError::ClusterRemade { cluster_id },
+            ServeError::Objected(Objection::OldDirectory) => StartError::OldDirectory,
+            ServeError::NotFormed(why) => StartError::Formation(why),
+            ServeError::Listen(why) => StartError::Listen(why),
+        }
+    }
 }

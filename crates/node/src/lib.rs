@@ -1,5 +1,4 @@
-//! One node composed of its parts: configuration, the order of starting and stopping, serving terms, readiness,
-//! reconciliation, drain.
+//! One node composed of its parts: configuration, the order of starting and stopping, and the adapters between the parts.
 //!
 //! Start reading at [`Node`]. What does not belong here: a rule (floors 0 and 1), a mechanism, or an edge; only what
 //! ties them together.
@@ -11,20 +10,17 @@ mod backup;
 mod check;
 pub mod config;
 mod errors;
-mod events;
 mod ignored_settings;
 pub mod inspect;
-mod late_presence;
-mod late_retained;
+mod listeners;
 mod membership;
 mod memory;
 mod metrics_text;
 mod node;
+mod parts;
 mod peers;
 mod quota;
 mod readiness;
-mod reconcile;
-mod serving;
 mod settings;
 
 pub use check::check;

@@ -1,68 +1,49 @@
 //! One node, from the first listener to the last sync: the order of starting and of stopping.
 //!
-//! Starting: the data directory is locked; HTTP and admin answer (503 until there is something to say); the mesh
-//! listens; the node learns who it is; the groups start; then serving terms follow one another. Stopping goes the
-//! other way, clients first.
+//! 1. The data directory is locked. Gateway and mesh listen, and answer probes and hellos.
+//! 2. The node learns who it is, and introduces itself to the others.
+//! 3. The parts are built (`parts.rs`) and handed to gateway and mesh, which refuse everything else until then.
+//! 4. Serving terms follow one another.
+//!
+//! Stopping goes the other way, clients first.
 
 use crate::{
     access::{
-        accounts::{self, ReplicatedAccounts},
-        authenticators::{self, Authenticators},
-        control::ReplicatedAccess,
-        devices::ReplicatedDevices,
+        accounts::{self},
+        authenticators::{self},
     },
-    backup::take::ReplicatedBackups,
     config::Config,
     errors::StartError,
-    events::{feed_reader::FeedReader, feeds::EventFeeds},
     ignored_settings,
-    late_presence::LatePresence,
-    late_retained::LateRetained,
+    listeners::NodeListeners,
     membership::{
         formation::{self, Greeting},
         founding,
-        introduction::Introducing,
-        management::Management,
+        introduction::{Introducing, MeshMembers},
         members::Members,
     },
     metrics_text,
-    peers::{
-        calls::{PeerCalls, PeerDependencies},
-        certificates,
-    },
-    quota::{capacity_share::CapacityShare, rate_share::NodeQuota},
-    readiness::{Log, Looked, NodeReadiness},
-    serving::Serving,
+    parts::{Joined, Parts},
+    peers::{calls::PeerCalls, certificates},
+    readiness::{Log, NodeReadiness},
     settings,
 };
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
-use rollcall_admission::Admission;
-use rollcall_broker::{Broker, MemorySessions};
 use rollcall_cluster::{
-    DirectoryId, FormedCluster, Founding, FoundingMember, Hello, Introduction, KnownMember, LeaseTerms, Process,
+    DirectoryId, FormedCluster, Founding, FoundingMember, Hello, Introduction, KnownMember, Process,
 };
-use rollcall_contracts::EnhancedAuthenticator;
-use rollcall_controller::{LeaseManager, NodeLeaseGate, stay_informed};
-use rollcall_forwarding::{COMPARE_EVERY, Forwarder, MeshOwnerLinks, MeshSessionLinks};
-use rollcall_http_gateway::{Addresses, Dependencies, Gateway};
+use rollcall_contracts::{EnhancedAuthenticator, LogLevel};
+use rollcall_forwarding::COMPARE_EVERY;
+use rollcall_http_gateway::{Addresses, Dependencies, Gateway, Probes};
 use rollcall_mesh::Mesh;
-use rollcall_raft::{FeedSink, GroupsConfig, Replication, payload};
+use rollcall_raft::payload;
+use rollcall_serving::{Member, ServeError, Serving};
 use rollcall_storage::{DataDirectory, Store};
 use rollcall_tls::{Certificates, FileWatch, WATCH_EVERY};
 use rollcall_types::NodeId;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::{
-    sync::{Notify, watch},
-    task::JoinSet,
-};
+use std::sync::{Arc, OnceLock};
+use tokio::{sync::watch, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-
-/// Longest time for clients to leave when the node stops.
-const DRAIN_BUDGET: Duration = Duration::from_secs(10);
-
-/// How often the lag of shared subscriptions is counted.
-const SHARED_LAG_EVERY: Duration = Duration::from_secs(5);
 
 /// A running node.
 pub struct Node {
@@ -76,28 +57,17 @@ pub struct Node {
     _mesh_certificates: Option<FileWatch>,
 }
 
-/// What the parts share before the node knows who it is.
-struct Shell {
+/// What there is before the node knows who it is.
+struct Startup {
     config: Config,
-    terms: LeaseTerms,
     directory: DataDirectory,
     mesh: Arc<Mesh>,
     greeting: Arc<Greeting>,
-    calls: Arc<PeerCalls>,
-    presence: Arc<LatePresence>,
-    retained: Arc<LateRetained>,
-    accounts: Arc<ReplicatedAccounts>,
-    gate: Arc<NodeLeaseGate>,
-    quota: Arc<NodeQuota>,
-    readiness: Arc<NodeReadiness>,
-    management: Arc<Management>,
-    backups: Arc<ReplicatedBackups>,
-    access: Arc<ReplicatedAccess>,
-    forwarder: Arc<Forwarder>,
-    broker: Arc<Broker>,
     certificates: Option<Arc<Certificates>>,
-    devices: Arc<ReplicatedDevices>,
     leaving: Arc<watch::Sender<bool>>,
+    log_level: Arc<dyn LogLevel>,
+    parts: Arc<OnceLock<Parts>>,
+    for_gateway: Arc<OnceLock<Dependencies>>,
 }
 
 impl Node {
@@ -118,103 +88,36 @@ impl Node {
     ) -> Result<Node, StartError> {
         config.validate()?;
         let metrics = metrics_text::renderer();
-        let terms = settings::lease_terms(&config)?;
+        // What is wrong in the settings ends the start before the node becomes a member.
+        settings::lease_terms(&config)?;
         let directory = DataDirectory::open(&config.node.data_dir)?;
-        let presence = Arc::new(LatePresence::default());
-        presence.hold(config.cluster.await_restore);
-        let retained = Arc::new(LateRetained::default());
-        let accounts = Arc::new(ReplicatedAccounts::new(settings::allow_by_default(&config)));
-        let gate = Arc::new(NodeLeaseGate::new(terms));
-        let readiness = Arc::new(NodeReadiness::new(log.complaint));
-        let forwarder = Arc::new(Forwarder::new(settings::shared_strategy(&config)));
-        let management = Arc::new(Management::new(config.node.name.clone()));
-        let backups = Arc::new(ReplicatedBackups::new(config.node.name.clone()));
-        let access = Arc::new(ReplicatedAccess::new(config.node.name.clone(), settings::offers_scram(&config)));
-        let devices = Arc::new(ReplicatedDevices::new(config.node.name.clone()));
-        let authenticators = Authenticators::of(&config.auth, &devices)?;
-        let secret = config.cluster.secret.as_ref().map(|secret| secret.reveal().to_owned());
-        let admission = Admission::new(settings::admission(&config), accounts.clone());
-        let admission = Arc::new(admission.with_chain(authenticators.chain).with_cluster_secret(secret));
-        let broker = Broker::new(
-            settings::broker(&config),
-            presence.clone(),
-            gate.clone(),
-            admission.clone(),
-            forwarder.clone(),
-            Arc::new(MemorySessions::default()),
-        );
-        broker.set_routes(forwarder.clone());
-        devices.tell_by(&broker);
-        broker.set_authenticators(authenticators::offered(&config.auth, &admission).chain(methods).collect());
-        let expected = config.cluster.expect_nodes;
-        let even = settings::even_levels(&config, expected);
-        let levels = CapacityShare::new(settings::level_limits(&config), even, Arc::clone(&broker));
-        let (rates, even) = (settings::instance_rates(&config), settings::even_rates(&config, expected));
-        let burst_percent = config.limits.effective().burst_percent;
-        let quota = Arc::new(NodeQuota::new(rates, burst_percent, even, admission.clone(), levels));
-        admission.bind_message_share(gate.clone());
+        authenticators::check(&config.auth)?;
         let certificates = settings::certificates(&config)?;
-        let (leaving, left) = watch::channel(false);
-        let leaving = Arc::new(leaving);
-        let gateway = Gateway::start(
-            settings::gateway(&config, certificates.clone()),
-            Dependencies {
-                presence: presence.clone(),
-                questions: presence.clone(),
-                feeds: presence.clone(),
-                leaving: left,
-                admission: admission.clone(),
-                data_plane: broker.clone(),
-                clients: broker.clone(),
-                interests: broker.clone(),
-                refusals: broker.clone(),
-                retained: retained.clone(),
-                access: access.clone(),
-                membership: management.clone(),
-                backups: backups.clone(),
-                quota: quota.clone(),
-                log_level: log.level,
-                authenticators: authenticators.shown.into(),
-                readiness: readiness.clone(),
-                metrics,
-                runtime: tokio::runtime::Handle::current(),
-            },
-        )?;
-        let greeting = Arc::new(Greeting::default());
-        let calls = Arc::new(PeerCalls::default());
-        let mesh = Mesh::start(settings::mesh(&config)?, calls.clone(), greeting.clone())?;
-        mesh.set_snapshot_handler(calls.clone());
-        mesh.set_join_handler(calls.clone());
-        let mesh = Arc::new(mesh);
-        forwarder.set_mesh(Arc::clone(&mesh));
+
+        let (parts, for_gateway) = (Arc::default(), Arc::default());
+        let readiness = Arc::new(NodeReadiness { complaint: log.complaint, parts: Arc::clone(&parts) });
+        let gateway = settings::gateway(&config, certificates.clone());
+        let gateway = Gateway::start(gateway, Probes { readiness, metrics }, Arc::clone(&for_gateway))?;
+        let (greeting, calls) = (Arc::new(Greeting::default()), Arc::new(PeerCalls(Arc::clone(&parts))));
+        let mesh = Arc::new(Mesh::start(settings::mesh(&config)?, calls, greeting.clone())?);
         let mesh_files = config.cluster.tls.as_ref();
         let mesh_certificates =
             mesh_files.map(|files| certificates::watch(files, Arc::clone(&mesh), WATCH_EVERY)).transpose()?;
-        let stop = CancellationToken::new();
-        let shell = Shell {
+
+        let (stop, leaving) = (CancellationToken::new(), Arc::new(watch::Sender::new(false)));
+        let startup = Startup {
             config,
-            terms,
             directory,
             mesh: Arc::clone(&mesh),
             greeting,
-            calls,
-            presence,
-            retained,
-            accounts,
-            gate,
-            quota,
-            readiness,
-            management,
-            backups,
-            access,
-            forwarder,
-            broker,
             certificates,
-            devices,
             leaving: Arc::clone(&leaving),
+            log_level: log.level,
+            parts,
+            for_gateway,
         };
         let mut run = JoinSet::new();
-        run.spawn(shell.run(stop.clone()));
+        run.spawn(startup.run(methods, stop.clone()));
         let mut upkeep = JoinSet::new();
         upkeep.spawn(async {
             loop {
@@ -222,9 +125,6 @@ impl Node {
                 metrics_text::upkeep();
             }
         });
-        for keys in authenticators.fetched {
-            upkeep.spawn(async move { keys.keep().await });
-        }
         Ok(Node { gateway, mesh, leaving, stop, run, upkeep, _mesh_certificates: mesh_certificates })
     }
 
@@ -259,8 +159,12 @@ impl Node {
     }
 }
 
-impl Shell {
-    async fn run(self, stop: CancellationToken) -> Result<(), StartError> {
+impl Startup {
+    async fn run(
+        self,
+        methods: Vec<Arc<dyn EnhancedAuthenticator>>,
+        stop: CancellationToken,
+    ) -> Result<(), StartError> {
         let (me, founding) = self.identity(&stop).await?;
         tracing::info!(node = %me, cluster = %founding.cluster_id, "member of the cluster");
         let store = Arc::new(Store::open(&self.directory, settings::store(&self.config))?);
@@ -268,135 +172,66 @@ impl Shell {
         tokio::select! {
             biased;
             () = stop.cancelled() => return Err(StartError::Stopped),
-            introduced = introducing.introduce() => introduced?,
+            introduced = introducing.introduce() => introduced.map_err(ServeError::Objected)?,
         }
-        let peers = founding.members.iter().map(|m| (m.id, m.addresses.mesh.clone())).collect();
         self.mesh.identify(me, founding.cluster_id.clone());
-        self.forwarder.identify(me);
-        self.connect_peers(me, peers);
-        let config = self.groups_config(&founding);
-        let replication =
-            Replication::start(me, founding::topology(&founding), store.clone().into(), self.mesh.clone(), config)
-                .await?;
-        let (rates, levels) = (settings::instance_rates(&self.config), settings::level_limits(&self.config));
-        let leases = Arc::new(LeaseManager::new(Arc::clone(&replication), self.terms, rates, levels));
-        self.calls.set(PeerDependencies {
-            replication: Arc::clone(&replication),
-            leases: Arc::clone(&leases),
-            broker: Arc::clone(&self.broker),
-            routes: self.forwarder.routes(),
-        });
-        self.presence.set(Arc::clone(&replication));
-        self.accounts.set(Arc::clone(&replication));
-        self.devices.set(Arc::clone(&replication));
-        self.management.set(Arc::clone(&replication));
-        self.backups.set(Arc::clone(&replication));
-        self.access.set(Arc::clone(&replication));
-        self.readiness.set(Looked {
-            replication: Arc::clone(&replication),
-            leases: Arc::clone(&leases),
-            store: Arc::clone(&store),
-            gate: Arc::clone(&self.gate),
-            quota: Arc::clone(&self.quota),
-            await_restore: self.config.cluster.await_restore,
-        });
-        self.broker.set_retained(replication.retained().clone());
-        self.retained.set(replication.retained().clone());
-        replication.groups().set_connections(self.broker.clone());
-        self.broker.set_owner_links(Arc::new(MeshOwnerLinks(Arc::clone(replication.groups()))));
-        let (groups, forwarder) = (Arc::clone(replication.groups()), Arc::clone(&self.forwarder));
-        self.broker.set_session_links(Arc::new(MeshSessionLinks { groups, forwarder }));
-        let reconcile = Arc::new(Notify::new());
-        let events = Arc::new(EventFeeds::new(Arc::clone(&self.broker), Arc::clone(replication.groups())));
-        self.broker.set_event_progress(events.marks.clone());
-        let feeds: Arc<dyn FeedSink> = Arc::new(FeedReader {
-            me,
-            broker: Arc::clone(&self.broker),
-            groups: Arc::clone(replication.groups()),
-            reconcile: Arc::clone(&reconcile),
-            events: Arc::clone(&events),
-            held_wills: Mutex::default(),
-        });
-        replication.follow_feeds(&feeds);
+        let peers = founding.members.iter().filter(|member| member.id != me);
+        self.mesh.set_peers(peers.map(|member| (member.id, member.addresses.mesh.clone())).collect());
 
-        let background = CancellationToken::new();
-        let tasks = TaskTracker::new();
-        tasks.spawn(Arc::clone(&events).run(background.clone()));
-        let (config, mesh) = (self.config.clone(), Arc::clone(&self.mesh));
-        tasks.spawn(ignored_settings::tell(config, mesh, Arc::clone(&replication), background.clone()));
-        let accounts = Arc::clone(&self.accounts);
-        let certificates = self.certificates.clone();
-        let broker = Arc::clone(&self.broker);
-        tasks.spawn(accounts::follow(Arc::clone(&replication), accounts, broker, certificates, background.clone()));
-        let members = Members {
-            replication: Arc::clone(&replication),
-            mesh: Arc::clone(&self.mesh),
-            forwarder: Arc::clone(&self.forwarder),
-            greeting: Arc::clone(&self.greeting),
-            quota: Arc::clone(&self.quota),
-            presence: Arc::clone(&self.presence),
-            config: self.config.clone(),
-            hello: self.hello(),
-        };
-        tasks.spawn(members.follow(background.clone()));
-        let (forwarder, ended) = (Arc::clone(&self.forwarder), background.clone());
-        tasks.spawn(async move { forwarder.compare_now_and_then(COMPARE_EVERY, ended).await });
-        let sys_interval = Duration::from_secs(u64::from(self.config.telemetry.sys_interval_s));
-        tasks.spawn(serve_subscribers(Arc::clone(&self.broker), sys_interval, background.clone()));
-        let manager = Arc::clone(&leases);
-        let ended = background.clone();
-        tasks.spawn(async move { manager.run(ended).await });
-        let (groups, manager, lease) = (Arc::clone(replication.groups()), Arc::clone(&leases), self.terms);
-        let ended = background.clone();
-        tasks.spawn(async move { stay_informed(&groups, &manager, lease, &ended).await });
-        let result = tokio::select! {
-            biased;
-            () = stop.cancelled() => Err(StartError::Stopped),
-            founded = founding::found(&self.config, me, &founding, &replication) => founded,
-        };
-        let result = match result {
-            Ok(()) => self.serving(&replication, leases, reconcile, events, introducing).run(stop).await,
-            Err(error) => Err(error),
-        };
+        let (config, introduction) = (&self.config, &introducing.introduction);
+        let joined = Joined { config, founding: &founding, introduction, mesh: &self.mesh, store, methods };
+        let mut upkeep = JoinSet::new();
+        let parts = Parts::build(joined, &mut upkeep).await?;
+        let parts = self.parts.get_or_init(|| parts);
+        self.for_gateway.get_or_init(|| parts.for_gateway(config, self.leaving.subscribe(), self.log_level.clone()));
+        let (tasks, background) = (TaskTracker::new(), CancellationToken::new());
+        self.spawn_duties(parts, &tasks, &background);
+
+        let result = self.serve(parts, &founding, introducing, stop).await;
 
         background.cancel();
         tasks.close();
         tasks.wait().await;
-        replication.hand_leadership_over().await;
-        self.presence.shutdown().await;
-        self.forwarder.shutdown().await;
-        replication.shutdown().await;
-        store.close();
+        parts.shutdown().await;
+        upkeep.shutdown().await;
         result
     }
 
-    fn serving(
+    async fn serve(
         &self,
-        replication: &Arc<Replication>,
-        leases: Arc<LeaseManager>,
-        reconcile: Arc<Notify>,
-        events: Arc<EventFeeds>,
+        parts: &Parts,
+        founding: &Founding,
         introducing: Introducing,
-    ) -> Serving {
-        Serving {
-            replication: Arc::clone(replication),
-            leases,
-            gate: Arc::clone(&self.gate),
-            quota: Arc::clone(&self.quota),
-            broker: Arc::clone(&self.broker),
-            forwarder: Arc::clone(&self.forwarder),
-            readiness: Arc::clone(&self.readiness),
-            listeners: settings::listeners(&self.config, self.certificates.clone()),
-            directory: DirectoryId(self.directory.id().0),
-            addresses: settings::addresses(&self.config),
-            configured_lease: self.terms,
-            introducing,
-            await_restore: self.config.cluster.await_restore,
-            drain_budget: DRAIN_BUDGET,
-            reconcile,
-            events,
-            leaving: Arc::clone(&self.leaving),
-        }
+        stop: CancellationToken,
+    ) -> Result<(), StartError> {
+        let member = &*parts.member;
+        let founded = stop.run_until_cancelled(founding::found(&self.config, founding, &member.replication)).await;
+        founded.ok_or(StartError::Stopped)??;
+        let listeners = settings::listeners(&self.config, self.certificates.clone());
+        let mut listeners = NodeListeners::new(listeners, Arc::clone(&member.broker));
+        let others = MeshMembers { introducing, forwarder: Arc::clone(&parts.forwarder) };
+        Ok(Serving { member, others: &others, leaving: &self.leaving }.run(&mut listeners, stop).await?)
+    }
+
+    /// Starts what runs whether or not clients are served.
+    fn spawn_duties(&self, parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
+        let Member { replication, broker, .. } = &*parts.member;
+        parts.member.spawn_duties(tasks, stop);
+        tasks.spawn(ignored_settings::tell(self.config.clone(), self.mesh.clone(), replication.clone(), stop.clone()));
+        let (accounts, certificates) = (parts.accounts.clone(), self.certificates.clone());
+        tasks.spawn(accounts::follow(replication.clone(), accounts, broker.clone(), certificates, stop.clone()));
+        let members = Members {
+            replication: replication.clone(),
+            mesh: self.mesh.clone(),
+            forwarder: parts.forwarder.clone(),
+            greeting: self.greeting.clone(),
+            quota: parts.quota.clone(),
+            config: self.config.clone(),
+            hello: self.hello(),
+        };
+        tasks.spawn(members.follow(stop.clone()));
+        let (forwarder, stop) = (parts.forwarder.clone(), stop.clone());
+        tasks.spawn(async move { forwarder.compare_now_and_then(COMPARE_EVERY, stop).await });
     }
 
     /// Who this process is, and whom to tell.
@@ -449,50 +284,5 @@ impl Shell {
             members: founding.members.iter().map(known).collect(),
         };
         self.greeting.set(&Hello { formed: Some(formed), ..mine })
-    }
-
-    fn connect_peers(&self, me: NodeId, mut peers: BTreeMap<NodeId, String>) {
-        peers.remove(&me);
-        self.mesh.set_peers(peers);
-    }
-
-    fn groups_config(&self, founding: &Founding) -> GroupsConfig {
-        GroupsConfig {
-            status_deadline: Duration::from_millis(self.config.cluster.status_deadline_ms),
-            offline_record_keep_ms: u64::from(founding.offline_record_keep_s) * 1000,
-            retained: settings::retained(&self.config, founding.partitions),
-            feed_entries_max: self.config.cluster.feed_entries_max,
-            format_version_max: if self.config.cluster.keep_way_back {
-                payload::FORMAT_VERSION_READ_BY_ALL
-            } else {
-                u8::MAX
-            },
-            ..GroupsConfig::default()
-        }
-    }
-}
-
-/// What subscribers get without a publish: retained messages, events of sessions, and now and then the values under `$SYS`.
-async fn serve_subscribers(broker: Arc<Broker>, sys_interval: Duration, stop: CancellationToken) {
-    let system_topics = async {
-        while !sys_interval.is_zero() {
-            tokio::time::sleep(sys_interval).await;
-            broker.publish_system_topics();
-        }
-    };
-    let (retained, shared) = (Arc::clone(&broker).answer_retained(), Arc::clone(&broker).find_members());
-    let lag = async {
-        loop {
-            tokio::time::sleep(SHARED_LAG_EVERY).await;
-            broker.count_shared_lag().await;
-        }
-    };
-    let expired = Arc::clone(&broker).end_expired();
-    let events = Arc::clone(&broker).tell_session_events();
-    let serving = async { tokio::join!(retained, shared, events, system_topics, lag, expired) };
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => {}
-        _ = serving => {}
     }
 }

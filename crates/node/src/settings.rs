@@ -7,20 +7,25 @@ use crate::{
 };
 use rollcall_admission::{AdmissionConfig, ClientIdBinding, Share};
 use rollcall_broker::BrokerConfig;
-use rollcall_cluster::{DirectoryId, Hello, LeaseTerms, Network, NodeAddresses};
+use rollcall_cluster::{DirectoryId, Founding, Hello, Introduction, LeaseTerms, Network, NodeAddresses};
 use rollcall_contracts::{CapacityLimit, InstanceRate, OfCapacities, OfRates, Rated};
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
 use rollcall_mesh::{MeshConfig, MeshError, MeshTls};
 use rollcall_mqtt_listener::ListenerConfig;
 use rollcall_quota::{PACKET_BYTES_MAX, STRING_BYTES_MAX};
+use rollcall_raft::{GroupsConfig, payload};
 use rollcall_retained::RetainedLimits;
 use rollcall_routing::Strategy;
+use rollcall_serving::MemberConfig;
 use rollcall_session::Limits;
 use rollcall_storage::StoreConfig;
 use rollcall_text_files::{Pem, PemError};
 use rollcall_tls::{CertificateFiles, Certificates};
 use rollcall_types::NodeName;
-use std::{fs, net::SocketAddr, num::NonZeroU16, path::Path, sync::Arc};
+use std::{fs, net::SocketAddr, num::NonZeroU16, path::Path, sync::Arc, time::Duration};
+
+/// Longest time for clients to leave when the node stops.
+const DRAIN_BUDGET: Duration = Duration::from_secs(10);
 
 /// The keep-alive that outside suites expect the server to ask for.
 const CONFORMANCE_KEEP_ALIVE_S: u16 = 60;
@@ -317,6 +322,31 @@ fn mesh_address(config: &Config) -> String {
 
 fn read(path: &Path) -> Result<Vec<u8>, MeshError> {
     fs::read(path).map_err(|error| MeshError::Tls(format!("{}: {error}", path.display())))
+}
+
+pub(crate) fn groups(config: &Config, founding: &Founding) -> GroupsConfig {
+    GroupsConfig {
+        status_deadline: Duration::from_millis(config.cluster.status_deadline_ms),
+        offline_record_keep_ms: u64::from(founding.offline_record_keep_s) * 1000,
+        retained: retained(config, founding.partitions),
+        feed_entries_max: config.cluster.feed_entries_max,
+        format_version_max: if config.cluster.keep_way_back { payload::FORMAT_VERSION_READ_BY_ALL } else { u8::MAX },
+        await_restore: config.cluster.await_restore,
+        ..GroupsConfig::default()
+    }
+}
+
+pub(crate) fn member(config: &Config, introduction: &Introduction) -> Result<MemberConfig, StartError> {
+    Ok(MemberConfig {
+        directory: introduction.directory,
+        process: introduction.process,
+        addresses: addresses(config),
+        lease: lease_terms(config)?,
+        rates: instance_rates(config),
+        capacities: level_limits(config),
+        drain_budget: DRAIN_BUDGET,
+        sys_interval: Duration::from_secs(u64::from(config.telemetry.sys_interval_s)),
+    })
 }
 
 #[cfg(test)]

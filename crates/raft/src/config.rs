@@ -28,6 +28,8 @@ pub struct GroupsConfig {
     pub retained: RetainedLimits,
     /// The newest format version of changes that this node writes, even where all members read a newer one.
     pub format_version_max: u8,
+    /// Nobody is served or asked about before a backup is restored.
+    pub await_restore: bool,
 }
 
 impl Default for GroupsConfig {
@@ -43,6 +45,7 @@ impl Default for GroupsConfig {
             feed_entries_max: FEED_ENTRIES_MAX_DEFAULT,
             retained: RetainedLimits::default(),
             format_version_max: u8::MAX,
+            await_restore: false,
         }
     }
 }
@@ -88,6 +91,10 @@ pub(crate) const QUESTIONS_WAITING_MAX: usize = 65_536;
 pub(crate) const QUESTIONS_PER_ROUND_MAX: usize = 4096;
 /// One try of a status question at one leader ends after this.
 pub(crate) const READ_TRY: Duration = Duration::from_millis(250);
+/// Longest time to notify a displaced owner; it learns from the feed anyway.
+pub(crate) const NOTIFY_WITHIN: Duration = Duration::from_millis(500);
+/// Most displaced owners being notified at once; the others learn from the feed alone.
+pub(crate) const NOTIFYING_MAX: usize = 4096;
 /// Longest time that a stopping node waits for others to lead in its place; an election would take as long.
 pub(crate) const RESIGN_WITHIN: Duration = Duration::from_secs(1);
 /// Its successor may lack so many entries: under load some are always on their way.

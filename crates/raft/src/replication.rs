@@ -14,6 +14,7 @@ use crate::{
     metrics::Metrics,
     payload::{self, COMMAND_FORMAT_VERSION},
     reads::{
+        displaced,
         presence_reads::PresenceReads,
         queries::Queries,
         read_point::ReadPoints,
@@ -28,7 +29,7 @@ use crate::{
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use prost::Message;
-use rollcall_contracts::{PeerCall, PeerLinks};
+use rollcall_contracts::{ConnectionEnding, PeerCall, PeerLinks};
 use rollcall_proto::{
     ConfirmTermRequest, Kind, KnownStatus, ProposeRequest, ReadFeedRequest, ReadPointRequest, StatusOf, StatusReply,
     StatusRequest,
@@ -67,10 +68,12 @@ impl Replication {
         topology: Topology,
         AnyStores(store): AnyStores,
         mesh: Arc<dyn PeerLinks>,
+        connections: Arc<dyn ConnectionEnding>,
         config: GroupsConfig,
     ) -> BoxFuture<'static, Result<Arc<Self>, GroupError>> {
         Box::pin(async move {
-            let groups = Groups::start(me, topology, &*store, mesh, config).await?;
+            let groups = Groups::start(me, topology, &*store, mesh, connections, config).await?;
+            groups.follow_restore();
             let metrics = Metrics::new();
             let tasks = TaskTracker::new();
             let stop = CancellationToken::new();
@@ -179,38 +182,15 @@ impl Replication {
         self.reader.caught_up(partition).await
     }
 
-    /// Follows every partition's feed into `sink`, and wakes who waits for a client, until shutdown.
-    pub fn follow_feeds(&self, sink: &Arc<dyn FeedSink>) {
+    /// Follows every partition's feed into `sinks`, and wakes who waits for a client, until shutdown.
+    pub fn follow_feeds(&self, sinks: &[Arc<dyn FeedSink>]) {
         let waiters: Arc<dyn FeedSink> = self.questions.waiters().clone();
-        let sink: Arc<dyn FeedSink> = Arc::new(TellAll(vec![waiters, self.feeds.clone(), Arc::clone(sink)]));
+        let sink: Arc<dyn FeedSink> = Arc::new(TellAll([&[waiters, self.feeds.clone()], sinks].concat()));
         for p in 0..self.groups.topology().partitions {
             let follow =
                 follower::follow(Arc::clone(&self.groups), PartitionId(p), Arc::clone(&sink), self.stop.clone());
             self.tasks.spawn(follow);
         }
-    }
-
-    /// Whether a peer's call is for this crate.
-    #[must_use]
-    pub fn answers(kind: Kind) -> bool {
-        matches!(
-            kind,
-            Kind::RaftAppend
-                | Kind::RaftVote
-                | Kind::RaftPreVote
-                | Kind::RaftTransferLeader
-                | Kind::ReadPoint
-                | Kind::ConfirmTerm
-                | Kind::Propose
-                | Kind::ClusterPropose
-                | Kind::ReadFeed
-                | Kind::Status
-                | Kind::RetainedPropose
-                | Kind::RetainedRead
-                | Kind::PresenceRead
-                | Kind::State
-                | Kind::Restore
-        )
     }
 
     /// Answers a peer.
@@ -259,6 +239,7 @@ impl Replication {
                     let partition = GroupId(call.group).as_partition().ok_or("the cluster group has no clients")?;
                     self.questions.answer_peer(partition, &call.payload).await
                 }
+                Kind::ClaimEnded => displaced::answer_peer(&self.groups, &read(call.payload)?),
                 Kind::State => self.states.answer_peer(call.from, call.group, &call.payload).await,
                 Kind::Restore => written(&self.restore.answer_peer(call.group, &forwarded(call.payload)?).await?),
                 Kind::ClusterPropose => written(&self.cluster.answer_peer(&forwarded(call.payload)?).await?),
@@ -334,7 +315,7 @@ impl Replication {
     /// Ends everything: followers, proposers, groups.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.presence.end().await;
+            self.presence.shutdown().await;
             self.retained.end().await;
             self.stop.cancel();
             self.tasks.close();

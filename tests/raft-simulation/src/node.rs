@@ -186,7 +186,15 @@ impl Boot {
     async fn run(self, seat: Arc<Seat>) {
         let links: Arc<dyn PeerLinks> = self.links.clone();
         let (topology, config) = (self.common.topology.clone(), self.common.config.clone());
-        let started = Replication::start(self.me, topology, AnyStores::of(self.stores.clone()), links, config).await;
+        let started = Replication::start(
+            self.me,
+            topology,
+            AnyStores::of(self.stores.clone()),
+            links,
+            Arc::new(NoConnections),
+            config,
+        )
+        .await;
         let replication = match started {
             Ok(replication) => replication,
             Err(error) => {
@@ -256,4 +264,10 @@ impl Boot {
             }
         }
     }
+}
+
+struct NoConnections;
+
+impl rollcall_contracts::ConnectionEnding for NoConnections {
+    fn claim_ended(&self, _: &rollcall_types::ClientId, _: rollcall_types::Epoch, _: rollcall_contracts::EndingKind) {}
 }

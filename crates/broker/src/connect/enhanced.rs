@@ -58,11 +58,6 @@ impl Exchange {
 }
 
 impl Broker {
-    /// The methods of enhanced authentication from now on. The first call counts.
-    pub fn set_authenticators(&self, authenticators: Vec<Arc<dyn EnhancedAuthenticator>>) {
-        let _ = self.authenticators.set(authenticators);
-    }
-
     /// Begins an exchange: of a CONNECT, or of an open connection, which must prove its account anew.
     ///
     /// # Errors
@@ -73,7 +68,7 @@ impl Broker {
         peer: &Peer,
         open: Option<&Arc<Connection>>,
     ) -> Result<Exchange, AuthAnswer> {
-        let known = self.authenticators.get().into_iter().flatten();
+        let known = self.authenticators.iter();
         let method = known.into_iter().find(|known| known.method() == asked.method).ok_or(AuthAnswer::UnknownMethod)?;
         if open.is_none() {
             self.admit_exchange(asked, peer).map_err(|refusal| {

@@ -96,34 +96,8 @@ impl Broker {
             return Err(ConnectRefusal::ShuttingDown);
         }
         let incarnation = self.lease.serving().ok_or(ConnectRefusal::NotServing)?;
-        // Rate before credentials: a storm must not cost a hash each. An address that failed too often costs none, and
-        // must not use up the rate of the others: of it only those are charged that come in all the same.
-        let is_charged = proved.is_some();
-        let name = name_tried(request.username.as_deref(), request.client_id.as_str());
-        let is_blocked = !is_charged && self.admission.is_blocked(peer.ip(), name);
-        if !is_blocked {
-            self.charge_connect(&request, is_charged)?;
-        }
-        // Before anything is spent on it; what comes at the same moment is counted when it enters.
-        let replaces = self.registry.connection_of(&request.client_id).is_some();
-        if !replaces {
-            self.limits.ask(CapacityLimit::Connections, 1);
-        }
-        if !replaces && self.registry.online() >= self.limits.connections() {
-            self.metrics.limited("connections");
-            return Err(ConnectRefusal::TooManyConnections);
-        }
-        let _under_way = UnderWay::enter(self)?;
         let access_version = self.admission.access_version();
-        let account = self.authorize(&request, from, proved).await?;
-        if is_blocked {
-            self.charge_connect(&request, is_charged)?;
-        }
-        // Counted for who may connect as this client alone: nobody else can keep it out by its id.
-        if !self.flapping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
-            self.metrics.limited("client_connects_per_minute");
-            return Err(ConnectRefusal::Flapping);
-        }
+        let (account, _under_way) = self.admit(&request, from, proved).await?;
         let turn = self.registry.take_turn(&request.client_id, self.config.client_connects_waiting).await;
         let turn = turn.map_err(|_| ConnectRefusal::Busy)?;
         let (client_id, keep_alive_s) = (request.client_id.clone(), request.keep_alive_s);
@@ -183,6 +157,43 @@ impl Broker {
             self.recheck(&connection);
         }
         self.still_ours(connection, session_present, &granted, incarnation)
+    }
+
+    /// Rates, limits, credentials and permissions: everything that this node decides alone.
+    async fn admit(
+        &self,
+        request: &ConnectRequest,
+        from: &Peer,
+        proved: Option<Proved>,
+    ) -> Result<(Arc<Account>, UnderWay<'_>), ConnectRefusal> {
+        // Rate before credentials: a storm must not cost a hash each. An address that failed too often costs none, and
+        // must not use up the rate of the others: of it only those are charged that come in all the same.
+        let is_charged = proved.is_some();
+        let name = name_tried(request.username.as_deref(), request.client_id.as_str());
+        let is_blocked = !is_charged && self.admission.is_blocked(from.address.ip(), name);
+        if !is_blocked {
+            self.charge_connect(request, is_charged)?;
+        }
+        // Before anything is spent on it; what comes at the same moment is counted when it enters.
+        let replaces = self.registry.connection_of(&request.client_id).is_some();
+        if !replaces {
+            self.limits.ask(CapacityLimit::Connections, 1);
+        }
+        if !replaces && self.registry.online() >= self.limits.connections() {
+            self.metrics.limited("connections");
+            return Err(ConnectRefusal::TooManyConnections);
+        }
+        let under_way = UnderWay::enter(self)?;
+        let account = self.authorize(request, from, proved).await?;
+        if is_blocked {
+            self.charge_connect(request, is_charged)?;
+        }
+        // Counted for who may connect as this client alone: nobody else can keep it out by its id.
+        if !self.flapping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
+            self.metrics.limited("client_connects_per_minute");
+            return Err(ConnectRefusal::Flapping);
+        }
+        Ok((account, under_way))
     }
 
     /// Only the broker publishes under its own topics, so a will there is dropped as a message would be. Its client comes in:

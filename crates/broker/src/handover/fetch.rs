@@ -85,14 +85,9 @@ struct Collecting {
 }
 
 impl Broker {
-    /// The way to the sessions of other nodes exists from now on.
-    pub fn set_session_links(&self, links: Arc<dyn SessionLinks>) {
-        let _ = self.session_links.set(links);
-    }
-
     /// There are nodes that might have a session.
     pub(crate) fn has_others(&self) -> bool {
-        self.session_links.get().is_some_and(|links| !links.others().is_empty())
+        self.session_links.as_ref().is_some_and(|links| !links.others().is_empty())
     }
 
     /// Finds the client's session, which was not last served here under the last claim, and brings it here if another node
@@ -131,7 +126,7 @@ impl Broker {
     /// The client begins anew: the session of the connection it displaced elsewhere is over. One that waited there without
     /// a connection is out of date, and ends with its time.
     pub(crate) fn discard_elsewhere(&self, client_id: &ClientId, granted: &ClaimGranted) {
-        let (Some(links), Some(displaced)) = (self.session_links.get().cloned(), granted.displaced) else { return };
+        let (Some(links), Some(displaced)) = (self.session_links.clone(), granted.displaced) else { return };
         if self.handovers.len() >= HANDOVERS_MAX || !links.others().contains(&displaced.owner.node) {
             return;
         }
@@ -151,7 +146,7 @@ impl Broker {
             }
             own = session.belongs_to(self.wanted(sought.last, sought.to)).then_some((session, served_under));
         }
-        let elsewhere = match self.session_links.get() {
+        let elsewhere = match self.session_links.as_ref() {
             Some(links) => search(&**links, sought).await?.map(|found| (links, found)),
             None => None,
         };
@@ -177,7 +172,7 @@ impl Broker {
         self.subscriptions.add_moved(&session, subscriptions);
         self.known_elsewhere().await?;
         // Told of here from now on, so it must come from there up to these.
-        let events = self.event_progress.get().filter(|_| wants_events).map(|progress| progress.begun());
+        let events = self.event_progress.as_ref().filter(|_| wants_events).map(|progress| progress.begun());
         flush_all(&**links, node).await?;
         let copied = match stays {
             true => copy(&**links, node, epoch, events.unwrap_or_default(), sought).await?,

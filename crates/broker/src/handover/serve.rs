@@ -39,7 +39,7 @@ impl Broker {
                 encode(&self.find_leaving(&client_id, &username, epoch).await?)
             }
             Request::Flush { to } => {
-                if let Some(links) = self.session_links.get() {
+                if let Some(links) = self.session_links.as_ref() {
                     links.flush(to).await;
                 }
                 encode(&Reply::Flushed)
@@ -135,7 +135,7 @@ impl Broker {
         let client_id = named(client_id)?;
         let Ok(session) = self.held_or_kept(&client_id).await else { return encode(&Reply::Unavailable) };
         let Some(session) = session else { return encode(&Reply::None) };
-        if let Some(progress) = self.event_progress.get().filter(|_| !events.is_empty())
+        if let Some(progress) = self.event_progress.as_ref().filter(|_| !events.is_empty())
             && timeout(EVENTS_WITHIN, progress.told(events)).await.is_err()
         {
             tracing::warn!("a session moves before all events are told here; its client sees it by prev_epoch");

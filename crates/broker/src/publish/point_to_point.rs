@@ -22,11 +22,6 @@ pub(crate) fn target(topic: &str) -> Option<&str> {
 }
 
 impl Broker {
-    /// The way to the owners on other nodes exists from now on.
-    pub fn set_owner_links(&self, owners: Arc<dyn OwnerLinks>) {
-        let _ = self.owners.set(owners);
-    }
-
     /// Sends the message to the client's connection. A client that is not online, or goes at this moment, gets nothing.
     /// One on this node that is pressed is noted.
     pub(crate) async fn send_to_client(&self, client: &str, message: &Arc<Message>, slow: &mut Slow) -> PublishVerdict {
@@ -37,7 +32,7 @@ impl Broker {
         if here.is_some_and(|connection| self.queue_to(&connection, message, slow)) {
             return PublishVerdict::Accepted { matched: true };
         }
-        let (Some(node), Some(owners)) = (status.node, self.owners.get()) else { return self.no_receiver() };
+        let (Some(node), Some(owners)) = (status.node, self.owners.as_ref()) else { return self.no_receiver() };
         match owners.deliver_to_owner(&node, &client_id, epoch, message.clone()).await {
             Ok(true) => PublishVerdict::Accepted { matched: true },
             Ok(false) => self.no_receiver(),

@@ -216,7 +216,7 @@ impl Broker {
     }
 
     async fn serve_page(self: Arc<Self>, wish: Box<RetainedRequest>) -> After {
-        let Some(store) = self.retained.store.get() else { return After::Over(wish) };
+        let Some(store) = self.retained.store.as_ref() else { return After::Over(wish) };
         let session = wish.connection.session.clone();
         if wish.is_over() {
             session.end_reading();

@@ -17,42 +17,33 @@ use rollcall_contracts::{NodeDelivery, RetainError, RetainedStore, Unserved};
 use rollcall_routing::hash_of_client;
 use rollcall_session::{PublishVerdict, RequestedSubscription};
 use rollcall_types::{ClientId, Message};
-use std::{
-    collections::BTreeSet,
-    num::NonZeroU32,
-    sync::{Arc, OnceLock},
-};
+use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
 use tokio::sync::{Semaphore, mpsc};
 
 /// Most subscriptions that wait for their retained messages; beyond it they are counted and get none.
 const WISHES_MAX: usize = 262_144;
 
-/// The store, once there is one, and who waits for it.
+/// The store, and who waits for it.
 pub(crate) struct Retained {
-    pub(crate) store: OnceLock<Arc<dyn RetainedStore>>,
+    pub(crate) store: Option<Arc<dyn RetainedStore>>,
     /// One for each subscription that waits.
     permits: Arc<Semaphore>,
     asked: mpsc::Sender<Asked>,
     pub(crate) waiting: Mutex<Option<mpsc::Receiver<Asked>>>,
 }
 
-impl Default for Retained {
-    fn default() -> Self {
+impl Retained {
+    pub(crate) fn new(store: Option<Arc<dyn RetainedStore>>) -> Self {
         let (asked, waiting) = mpsc::channel(WISHES_MAX);
         let permits = Arc::new(Semaphore::new(WISHES_MAX));
-        Retained { store: OnceLock::new(), permits, asked, waiting: Mutex::new(Some(waiting)) }
+        Retained { store, permits, asked, waiting: Mutex::new(Some(waiting)) }
     }
 }
 
 impl Broker {
-    /// The store of retained messages is there from now on. Without one, nothing is retained.
-    pub fn set_retained(&self, store: Arc<dyn RetainedStore>) {
-        let _ = self.retained.store.set(store);
-    }
-
     /// Keeps the message, or says why the publish must be refused.
     pub(crate) async fn retain(&self, message: &Arc<Message>) -> Result<(), PublishVerdict> {
-        let Some(store) = self.retained.store.get() else { return Ok(()) };
+        let Some(store) = self.retained.store.as_ref() else { return Ok(()) };
         store.keep(message.clone()).await.map_err(|error| {
             let (reason, verdict) = refusal(error);
             self.metrics.dropped(reason);
@@ -62,7 +53,7 @@ impl Broker {
 
     /// Keeps the message of a publish that nobody acknowledges.
     pub(crate) fn retain_soon(&self, message: &Arc<Message>) {
-        if let Some(store) = self.retained.store.get()
+        if let Some(store) = self.retained.store.as_ref()
             && let Err(error) = store.keep_soon(message.clone())
         {
             self.metrics.dropped(refusal(error).0);
@@ -78,7 +69,7 @@ impl Broker {
     ) {
         for RequestedSubscription { filter, qos, .. } in filters {
             self.send_system_topics(connection, &filter, subscription_id);
-            if self.retained.store.get().is_none() {
+            if self.retained.store.is_none() {
                 continue;
             }
             self.hold_back(connection);

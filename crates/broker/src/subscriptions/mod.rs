@@ -22,13 +22,7 @@ use rollcall_contracts::{Announced, EVENTS_ROOT, NodeDelivery, RouteBoard, clien
 use rollcall_routing::{Added, Affinity, Strategy, SubscriptionTable, split_shared};
 use rollcall_session::RequestedSubscription;
 use rollcall_types::{Message, QoS};
-use std::{
-    cell::LazyCell,
-    cmp::Ordering,
-    fmt,
-    num::NonZeroU32,
-    sync::{Arc, OnceLock},
-};
+use std::{cell::LazyCell, cmp::Ordering, fmt, num::NonZeroU32, sync::Arc};
 
 /// Who wants what on this node.
 #[derive(Debug, Default)]
@@ -37,9 +31,9 @@ pub(crate) struct Subscriptions {
     routes: Routes,
 }
 
-/// Who tells the other nodes, once there is somebody. Told under the lock of what changes, so that the order is one.
+/// Who tells the other nodes. Called under the lock of what changes, so that the order is one.
 #[derive(Default)]
-struct Routes(OnceLock<Arc<dyn RouteBoard>>);
+struct Routes(Option<Arc<dyn RouteBoard>>);
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -87,18 +81,14 @@ pub(crate) struct Wanted {
 }
 
 impl Subscriptions {
-    pub(crate) fn new(strategy: Strategy) -> Self {
+    pub(crate) fn new(strategy: Strategy, routes: Option<Arc<dyn RouteBoard>>) -> Self {
         let groups = Groups::new(strategy);
-        Subscriptions { inner: RwLock::new(Inner { groups, ..Inner::default() }), ..Subscriptions::default() }
-    }
-
-    pub(crate) fn set_routes(&self, routes: Arc<dyn RouteBoard>) {
-        let _ = self.routes.0.set(routes);
+        Subscriptions { inner: RwLock::new(Inner { groups, ..Inner::default() }), routes: Routes(routes) }
     }
 
     /// Waits until the other nodes know all there is; `None` when there is none.
     pub(crate) fn announce(&self) -> Option<Announced> {
-        self.routes.0.get()?.announce()
+        self.routes.0.as_ref()?.announce()
     }
 
     /// Sessions without a connection that are subscribed to something.
@@ -305,7 +295,7 @@ impl Subscriptions {
 
     /// What the other nodes are told of, page by page.
     pub(crate) fn told(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
-        self.routes.0.get().map(|routes| routes.told(prefix, after, most)).unwrap_or_default()
+        self.routes.0.as_ref().map(|routes| routes.told(prefix, after, most)).unwrap_or_default()
     }
 
     /// The members of one shared subscription, so many at most.
@@ -343,7 +333,7 @@ impl Options {
 impl Routes {
     /// A subscription came or went. Of a shared one the members are told as they are now.
     fn tell(&self, groups: &Groups, filter: &str, added: bool) {
-        let Some(routes) = self.0.get() else { return };
+        let Some(routes) = self.0.as_ref() else { return };
         if split_shared(filter).is_some() {
             let (count, away) = groups.members(filter);
             routes.members(filter, u32::try_from(count).unwrap_or(u32::MAX), away);

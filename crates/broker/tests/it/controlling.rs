@@ -3,7 +3,7 @@
 use crate::world::{World, arrived, id, message_at, next, topics};
 use async_trait::async_trait;
 use bytes::Bytes;
-use rollcall_broker::{Broker, ToConnection};
+use rollcall_broker::{Broker, Extensions, ToConnection};
 use rollcall_contracts::{
     CallError, ClientControl, ControlError, DeliveryTarget, HeldSubscription, SessionLinks, StatusAnswer, StatusError,
 };
@@ -32,9 +32,7 @@ impl SessionLinks for Straight {
 
 /// A node that is asked, among others.
 fn asked(others: Vec<Option<Arc<Broker>>>) -> World {
-    let world = World::default();
-    world.broker.set_session_links(Arc::new(Straight(others)));
-    world
+    World::with(Extensions { session_links: Some(Arc::new(Straight(others))), ..Extensions::default() })
 }
 
 /// What the record of the client says at this node.
@@ -172,10 +170,9 @@ async fn who_comes_back_meanwhile_keeps_the_session() {
 
 #[tokio::test]
 async fn what_is_retained_comes_with_a_subscription_that_an_operator_makes() {
-    let world = asked(Vec::new());
     let store = Arc::new(crate::fakes::FakeRetained::default());
     store.kept.lock().unwrap().push(message_at("a", QoS::AtLeastOnce));
-    world.broker.set_retained(store);
+    let world = World::with(Extensions { retained: Some(store), ..Extensions::default() });
     let mut answering = tokio::task::JoinSet::new();
     answering.spawn(world.broker.clone().answer_retained());
     let held = world.connect("c").await;

@@ -7,7 +7,7 @@ use crate::{
     world::{World, deliveries, id, message_at, next, poll, topics},
 };
 use async_trait::async_trait;
-use rollcall_broker::{HeldClaim, ToConnection};
+use rollcall_broker::{Extensions, HeldClaim, ToConnection};
 use rollcall_contracts::{DeliveryTarget, EventProgress, NodeDelivery};
 use rollcall_presence::Displaced;
 use rollcall_session::{
@@ -84,10 +84,9 @@ async fn what_arrives_on_the_way_is_neither_lost_nor_doubled() {
 
 #[tokio::test]
 async fn nothing_is_flushed_before_the_others_know_of_the_new_place() {
-    let (pair, held) = Pair::with(&[(true, "a", QoS::AtLeastOnce)], false).await;
     let board = Arc::new(FakeBoard::default());
+    let (pair, held) = Pair::announcing(&[(true, "a", QoS::AtLeastOnce)], &board).await;
     let known = board.others();
-    pair.new.broker.set_routes(board.clone());
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     subscribe_shared(&pair.old, &held);
     held.release(DisconnectReason::ConnectionLost);
@@ -171,10 +170,9 @@ async fn a_drain_waits_for_the_sessions_that_go_along() {
 
 #[tokio::test]
 async fn a_session_stays_where_it_is_until_its_new_place_is_known() {
-    let (pair, held) = Pair::of_two().await;
     let board = Arc::new(FakeBoard::default());
+    let (pair, held) = Pair::announcing(&[], &board).await;
     board.others().send_replace(Some(false));
-    pair.new.broker.set_routes(board);
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
     assert_eq!(pair.refused().await, ConnectRefusal::SessionsUnavailable);
@@ -246,7 +244,8 @@ async fn a_clean_start_that_served_elsewhere_leaves_a_session_behind_for_good() 
 
 #[tokio::test]
 async fn an_equal_message_that_is_another_one_is_delivered_too() {
-    let (pair, held) = Pair::of_two().await;
+    let board = Arc::new(FakeBoard::default());
+    let (pair, held) = Pair::announcing(&[], &board).await;
     pair.old.subscribe_at(&held, "a", QoS::ExactlyOnce);
     held.release(DisconnectReason::ConnectionLost);
     let part = |id| NodeDelivery { id, ..NodeDelivery::plain() };
@@ -256,9 +255,7 @@ async fn an_equal_message_that_is_another_one_is_delivered_too() {
     arrive(&pair.old, 1);
     arrive(&pair.old, 2);
     // What comes while the answer is on its way reaches only the new node in time.
-    let board = Arc::new(FakeBoard::default());
     let known = board.others();
-    pair.new.broker.set_routes(board.clone());
     let broker = pair.new.broker.clone();
     let request = ConnectRequest { clean_start: false, session_expiry_s: 60, ..crate::world::request("c") };
     let mut moving = JoinSet::new();
@@ -341,10 +338,10 @@ impl EventProgress for Progress {
 
 #[tokio::test]
 async fn events_that_the_new_node_tells_no_more_come_from_the_old_one() {
-    let (pair, held) = Pair::of_two().await;
     let (old, new) = (Arc::new(Progress::default()), Arc::new(Progress::default()));
-    pair.old.broker.set_event_progress(old.clone());
-    pair.new.broker.set_event_progress(new.clone());
+    let with =
+        |progress: &Arc<Progress>| Extensions { event_progress: Some(progress.clone()), ..Extensions::default() };
+    let (pair, held) = Pair::extended(&[], false, with(&old), with(&new)).await;
     pair.old.subscribe_at(&held, "$events/#", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
     let telling = async {

@@ -1,12 +1,12 @@
 //! Two nodes that a client's session moves between: the old one is called directly, with what can go wrong on the way.
 
 use crate::{
-    fakes::FakeLease,
+    fakes::{FakeBoard, FakeLease},
     world::{World, id, message_at},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use rollcall_broker::{Broker, HeldClaim};
+use rollcall_broker::{Broker, Extensions, HeldClaim};
 use rollcall_contracts::{CallError, DeliveryTarget, SessionLinks};
 use rollcall_presence::{FeedEntry, Transition, UnpackedFacts};
 use rollcall_session::{ConnectRefusal, ConnectRequest};
@@ -82,21 +82,45 @@ pub(crate) struct Pair {
 
 impl Pair {
     pub(crate) async fn with(arrives: &[(bool, &'static str, QoS)], silent: bool) -> (Pair, HeldClaim) {
-        let (old, new) = (World::default(), World::default());
+        Pair::extended(arrives, silent, Extensions::default(), Extensions::default()).await
+    }
+
+    /// The new node announces its subscriptions on this board.
+    pub(crate) async fn announcing(arrives: &[(bool, &'static str, QoS)], board: &Arc<FakeBoard>) -> (Pair, HeldClaim) {
+        Pair::extended(
+            arrives,
+            false,
+            Extensions::default(),
+            Extensions { routes: Some(board.clone()), ..Extensions::default() },
+        )
+        .await
+    }
+
+    pub(crate) async fn extended(
+        arrives: &[(bool, &'static str, QoS)],
+        silent: bool,
+        old: Extensions,
+        new: Extensions,
+    ) -> (Pair, HeldClaim) {
+        let old = World::with(old);
         let held = old.connect_for("c", false, 60).await;
-        new.store.elsewhere.lock().unwrap().insert(id("c"), held.connection().epoch());
-        new.store.skip_epochs(100);
-        let broker = |on_old| if on_old { old.broker.clone() } else { new.broker.clone() };
-        let arrives = arrives.iter().map(|(on_old, topic, qos)| (broker(*on_old), *topic, *qos)).collect();
         let links = Arc::new(Direct {
             old: old.broker.clone(),
-            arrives: Mutex::new(arrives),
+            arrives: Mutex::default(),
             silent: AtomicBool::new(silent),
             fenced: AtomicBool::new(false),
             at_flush: Mutex::default(),
             lost: Mutex::default(),
         });
-        new.broker.set_session_links(links.clone());
+        let new = World::with(Extensions { session_links: Some(links.clone()), ..new });
+        new.store.elsewhere.lock().unwrap().insert(id("c"), held.connection().epoch());
+        new.store.skip_epochs(100);
+        let broker = |on_old| if on_old { old.broker.clone() } else { new.broker.clone() };
+        links
+            .arrives
+            .lock()
+            .unwrap()
+            .extend(arrives.iter().map(|(on_old, topic, qos)| (broker(*on_old), *topic, *qos)));
         (Pair { old, new, links }, held)
     }
 

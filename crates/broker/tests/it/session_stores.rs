@@ -5,7 +5,7 @@ use crate::world::{World, message_at, topics};
 use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_broker::{
-    Broker, BrokerConfig, DetachedSession, MemorySessions, NotKept, SessionStore, SessionsUnavailable,
+    Broker, BrokerConfig, DetachedSession, Extensions, MemorySessions, NotKept, SessionStore, SessionsUnavailable,
 };
 use rollcall_contracts::{CallError, DeliveryTarget, SessionLinks};
 use rollcall_session::{ConnectRefusal, ConnectRequest, ReasonCode};
@@ -159,12 +159,12 @@ impl SessionLinks for To {
 #[tokio::test]
 async fn a_session_that_another_node_cannot_read_is_not_replaced_by_an_empty_one_either() {
     let (old, sessions) = watched();
-    let new = World::default();
+    let new =
+        World::with(Extensions { session_links: Some(Arc::new(To(old.broker.clone()))), ..Extensions::default() });
     let held = old.connect_for("c", true, 60).await;
     old.subscribe_at(&held, "t", QoS::AtLeastOnce);
     new.store.elsewhere.lock().unwrap().insert(crate::world::id("c"), held.connection().epoch());
     new.store.skip_epochs(100);
-    new.broker.set_session_links(Arc::new(To(old.broker.clone())));
     held.release(DisconnectReason::ConnectionLost);
     old.broker.deliver_local(message_at("t", QoS::AtLeastOnce));
     sessions.is_unavailable.store(true, Ordering::SeqCst);

@@ -2,7 +2,8 @@
 
 use crate::fakes::{FakeAdmission, FakeLease, FakePeers, FakeStore};
 use rollcall_broker::{
-    Broker, BrokerConfig, Connection, HeldClaim, MemorySessions, Published, SessionStore, Subscribed, ToConnection,
+    Broker, BrokerConfig, Connection, Connections, Dependencies, Extensions, HeldClaim, MemorySessions, Published,
+    SessionStore, Subscribed, ToConnection,
 };
 use rollcall_session::{
     ConnectRefusal, ConnectRequest, Delivery, Outgoing, OutgoingPublish, PublishVerdict, RequestedSubscription,
@@ -30,16 +31,36 @@ pub(crate) type Connecting = Pin<Box<dyn Future<Output = Result<HeldClaim, Conne
 
 impl World {
     pub(crate) fn new(config: BrokerConfig) -> Self {
-        Self::with_sessions(config, Arc::new(MemorySessions::default()))
+        Self::extended(config, Extensions::default())
+    }
+
+    pub(crate) fn with(extensions: Extensions) -> Self {
+        Self::extended(BrokerConfig::default(), extensions)
+    }
+
+    pub(crate) fn extended(config: BrokerConfig, extensions: Extensions) -> Self {
+        Self::build(config, Arc::new(MemorySessions::default()), extensions)
     }
 
     /// The same with a session store of its own.
     pub(crate) fn with_sessions(config: BrokerConfig, sessions: Arc<dyn SessionStore>) -> Self {
+        Self::build(config, sessions, Extensions::default())
+    }
+
+    fn build(config: BrokerConfig, sessions: Arc<dyn SessionStore>, extensions: Extensions) -> Self {
         let store = Arc::new(FakeStore::default());
         let lease = Arc::new(FakeLease::default());
         let admission = Arc::new(FakeAdmission::default());
         let peers = Arc::new(FakePeers::default());
-        let broker = Broker::new(config, store.clone(), lease.clone(), admission.clone(), peers.clone(), sessions);
+        let dependencies = Dependencies {
+            store: store.clone(),
+            lease: lease.clone(),
+            admission: admission.clone(),
+            peers: peers.clone(),
+            sessions,
+            connections: Connections::default(),
+        };
+        let broker = Broker::new(config, dependencies, extensions);
         World { broker, store, lease, admission, peers }
     }
 

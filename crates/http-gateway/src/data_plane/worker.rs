@@ -16,6 +16,7 @@ use crate::{
     permits::Permits,
     request::{
         authentication::{self, own_client_id, source_address},
+        body,
         connection_number::unnamed,
         parameters::query_client_id,
         proxies::name_client,
@@ -25,13 +26,14 @@ use actix_http::{ConnectionType, Method, Request, Response};
 use actix_web::dev::{AppConfig, Service, ServiceFactory};
 use bytes::Bytes;
 use rollcall_cluster::Network;
-use rollcall_contracts::{Account, ConnectPermission, trace};
+use rollcall_contracts::{Account, ConnectPermission, StatusError, trace};
 use rollcall_types::ClientId;
 use std::{
+    cell::OnceCell,
     future::{Future, Ready, ready},
     pin::Pin,
     rc::Rc,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{Context, Poll},
     time::{Duration, Instant},
 };
@@ -49,8 +51,9 @@ const PAYLOAD_BYTES_AT_ONCE_MAX: usize = 64 << 20;
 /// Makes one [`DataPlaneService`] per worker.
 #[derive(Clone)]
 pub(crate) struct WorkerFactory {
-    pub(crate) parts: Dependencies,
-    proxies: Arc<[Network]>,
+    parts: Arc<OnceLock<Dependencies>>,
+    /// Whom to believe who asks.
+    pub(crate) proxies: Arc<[Network]>,
     client_id_bytes_max: usize,
     cluster: Arc<str>,
     batches: Permits,
@@ -62,7 +65,7 @@ pub(crate) struct WorkerFactory {
 }
 
 impl WorkerFactory {
-    pub(crate) fn new(config: &GatewayConfig, parts: Dependencies) -> WorkerFactory {
+    pub(crate) fn new(config: &GatewayConfig, parts: Arc<OnceLock<Dependencies>>) -> WorkerFactory {
         WorkerFactory {
             parts,
             proxies: Arc::clone(&config.proxies),
@@ -109,18 +112,24 @@ impl ServiceFactory<Request> for WorkerFactory {
     type Future = Ready<Result<DataPlaneService, ()>>;
 
     fn new_service(&self, _: AppConfig) -> Self::Future {
-        ready(Ok(DataPlaneService(Rc::new(Worker::new(self)))))
+        ready(Ok(DataPlaneService(Rc::new(WorkerThread::new(self)))))
     }
 }
 
 /// Answers the requests of one worker thread.
-pub(crate) struct DataPlaneService(Rc<Worker>);
+pub(crate) struct DataPlaneService(Rc<WorkerThread>);
+
+/// A thread of the gateway. It has a [`Worker`] once the node has started.
+pub(crate) struct WorkerThread {
+    pub(crate) factory: WorkerFactory,
+    worker: OnceCell<Worker>,
+    metrics: StatusMetrics,
+    questions: QuestionMetrics,
+}
 
 /// What one worker thread answers from.
 pub(crate) struct Worker {
     pub(crate) parts: Dependencies,
-    /// Whom to believe who asks.
-    pub(crate) proxies: Arc<[Network]>,
     pub(crate) client_id_bytes_max: usize,
     /// Name of the cluster.
     pub(crate) cluster: Arc<str>,
@@ -131,7 +140,6 @@ pub(crate) struct Worker {
     /// Longest time for which a stream says nothing.
     pub(crate) heartbeat: Duration,
     pub(crate) changes: Changes,
-    metrics: StatusMetrics,
     pub(crate) questions: QuestionMetrics,
     pub(crate) batcher: StatusBatcher,
 }
@@ -146,30 +154,26 @@ impl Service<Request> for DataPlaneService {
     }
 
     fn call(&self, mut request: Request) -> Self::Future {
-        name_client(&mut request, &self.0.proxies);
+        name_client(&mut request, &self.0.factory.proxies);
         let worker = Rc::clone(&self.0);
         Box::pin(async move { Ok(worker.respond(&mut request).await) })
     }
 }
 
-impl Worker {
-    /// Of this thread, which runs an actix system.
-    pub(crate) fn new(factory: &WorkerFactory) -> Worker {
-        Worker {
-            parts: factory.parts.clone(),
-            proxies: Arc::clone(&factory.proxies),
-            client_id_bytes_max: factory.client_id_bytes_max,
-            cluster: Arc::clone(&factory.cluster),
-            batches: factory.batches.clone(),
-            lists: factory.lists.clone(),
-            waits: factory.waits.clone(),
-            streams: factory.streams.clone(),
-            heartbeat: factory.heartbeat,
-            changes: factory.changes.clone(),
+impl WorkerThread {
+    pub(crate) fn new(factory: &WorkerFactory) -> Self {
+        WorkerThread {
+            factory: factory.clone(),
+            worker: OnceCell::new(),
             metrics: StatusMetrics::new(),
             questions: QuestionMetrics::new(),
-            batcher: StatusBatcher::open(Arc::clone(&factory.parts.presence)),
         }
+    }
+
+    /// 503 while the node starts.
+    pub(crate) fn worker(&self) -> Result<&Worker, Problem> {
+        let parts = self.factory.parts.get().ok_or(StatusError::NotReady)?;
+        Ok(self.worker.get_or_init(|| Worker::new(&self.factory, parts)))
     }
 
     async fn respond(&self, request: &mut Request) -> Response<Body> {
@@ -182,21 +186,13 @@ impl Worker {
         };
         let mut waited = false;
         let mut response = if route.takes(request.method()) {
-            let answer = match route {
-                Route::Status => {
-                    let span = trace::begin(
-                        traceparent(request),
-                        || tracing::info_span!(target: trace::TRACE, "status query", otel.kind = "server"),
-                    );
-                    let answer = self.status(request, &mut waited).instrument(span).await;
-                    answer.map(whole)
+            let answer = match self.worker() {
+                Ok(worker) => worker.answer(route, request, &mut waited).await,
+                Err(starting) => {
+                    // Read where it is small, so that the refusal arrives before the connection ends.
+                    let _unread = body::ignore(request).await;
+                    Err(starting)
                 }
-                Route::Batch => self.batch(request).await.map(whole),
-                Route::Presence => self.presence(request).await.map(whole),
-                Route::Clients => self.clients(request).await.map(whole),
-                Route::Events => self.events(request).await,
-                Route::Publish => self.publish(request).await.map(whole),
-                Route::KeepAlive => self.keep_alive(request).await.map(whole),
             };
             answer.unwrap_or_else(|problem| whole(problem.on(route).response()))
         } else if *request.method() == Method::OPTIONS {
@@ -214,6 +210,44 @@ impl Worker {
             _ => self.questions.answered(route, response.status(), began),
         }
         response
+    }
+}
+
+impl Worker {
+    /// Of this thread, which runs an actix system.
+    fn new(factory: &WorkerFactory, parts: &Dependencies) -> Worker {
+        Worker {
+            parts: parts.clone(),
+            client_id_bytes_max: factory.client_id_bytes_max,
+            cluster: Arc::clone(&factory.cluster),
+            batches: factory.batches.clone(),
+            lists: factory.lists.clone(),
+            waits: factory.waits.clone(),
+            streams: factory.streams.clone(),
+            heartbeat: factory.heartbeat,
+            changes: factory.changes.clone(),
+            questions: QuestionMetrics::new(),
+            batcher: StatusBatcher::open(Arc::clone(&parts.presence)),
+        }
+    }
+
+    async fn answer(&self, route: Route, request: &mut Request, waited: &mut bool) -> Result<Response<Body>, Problem> {
+        match route {
+            Route::Status => {
+                let span = trace::begin(
+                    traceparent(request),
+                    || tracing::info_span!(target: trace::TRACE, "status query", otel.kind = "server"),
+                );
+                let answer = self.status(request, waited).instrument(span).await;
+                answer.map(whole)
+            }
+            Route::Batch => self.batch(request).await.map(whole),
+            Route::Presence => self.presence(request).await.map(whole),
+            Route::Clients => self.clients(request).await.map(whole),
+            Route::Events => self.events(request).await,
+            Route::Publish => self.publish(request).await.map(whole),
+            Route::KeepAlive => self.keep_alive(request).await.map(whole),
+        }
     }
 
     /// Who asks, and whether he may ask at all: the same for every question.

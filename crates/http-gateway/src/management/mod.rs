@@ -22,7 +22,7 @@ mod schemas;
 use crate::{
     body::Body,
     config::Dependencies,
-    data_plane::worker::{Worker, whole},
+    data_plane::worker::{Worker, WorkerThread, whole},
     error_response::Problem,
     request::body,
 };
@@ -39,8 +39,8 @@ pub(crate) const PREFIX: &str = "/api/v1/";
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// Answers one request below [`PREFIX`].
-pub(crate) async fn respond(worker: &Worker, request: &mut Request) -> Response<Body> {
-    match answer(worker, request).await {
+pub(crate) async fn respond(thread: &WorkerThread, request: &mut Request) -> Response<Body> {
+    match answer(thread, request).await {
         Ok(response) => response,
         Err(problem) => {
             // Read and forgotten where it is small, so that the refusal is read before the connection ends.
@@ -50,7 +50,7 @@ pub(crate) async fn respond(worker: &Worker, request: &mut Request) -> Response<
     }
 }
 
-async fn answer(worker: &Worker, request: &mut Request) -> Result<Response<Body>, Problem> {
+async fn answer(thread: &WorkerThread, request: &mut Request) -> Result<Response<Body>, Problem> {
     if let Some(description) = openapi::respond(request.method(), request.path()) {
         body::ignore(request).await?;
         return Ok(whole(description));
@@ -61,6 +61,7 @@ async fn answer(worker: &Worker, request: &mut Request) -> Result<Response<Body>
         method => method.clone(),
     };
     let wanted = route.wanted_role(&method)?;
+    let worker = thread.worker()?;
     let asker = Asker::of(&worker.parts, request, &resource, wanted).await?;
     if method != Method::GET && !resource.has_tag() {
         condition::none(request)?;

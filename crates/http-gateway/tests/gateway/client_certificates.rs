@@ -2,7 +2,7 @@
 //! none.
 
 use crate::{
-    fakes::{Call, GOOD, World, loopback, parts},
+    fakes::{Call, GOOD, World, launch, loopback},
     raw_http::{Connection, DEADLINE},
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -63,7 +63,7 @@ fn start(client_certificate_optional: bool) -> Secured {
     let https = loopback().map(|listen| (listen, Arc::clone(&tls)));
     let config =
         GatewayConfig { https, admin: loopback(), admin_tls: Some(tls), workers: 1, ..GatewayConfig::default() };
-    let gateway = Gateway::start(config, parts(&world, &runtime)).unwrap();
+    let gateway = launch(config, &world, &runtime).unwrap();
     Secured { world, gateway, works, _runtime: runtime, _folder: folder }
 }
 

@@ -1,6 +1,6 @@
 //! HTTP/1.0 and 1.1 connections: kept, pipelined, ended; bodies nobody asked for; slow clients; the end of it all.
 
-use crate::fakes::{GOOD, World, loopback, offline, online, parts, start, start_with};
+use crate::fakes::{GOOD, World, launch, loopback, offline, online, parts, probes, start, start_with};
 use rollcall_http_gateway::{Gateway, GatewayConfig, GatewayError, Listen};
 use std::{net::TcpListener, net::TcpStream, time::Duration};
 
@@ -170,11 +170,11 @@ fn a_port_in_use_is_an_error_that_names_it() {
     let address = taken.local_addr().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let config = GatewayConfig { http: loopback(), admin: Some(address.into()), ..GatewayConfig::default() };
-    match Gateway::start(config, parts(&World::new(), &runtime)) {
+    match launch(config, &World::new(), &runtime) {
         Err(GatewayError::Listen { address: named, .. }) => assert_eq!(named, address),
         other => panic!("{:?}", other.err()),
     }
-    let nothing = Gateway::start(GatewayConfig::default(), parts(&World::new(), &runtime));
+    let nothing = launch(GatewayConfig::default(), &World::new(), &runtime);
     assert!(matches!(nothing, Err(GatewayError::NoListener)));
 }
 
@@ -184,9 +184,26 @@ fn a_listener_bound_by_somebody_else_is_served() {
     let address = listener.local_addr().unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let config = GatewayConfig { http: Some(Listen::Listener(listener)), workers: 1, ..GatewayConfig::default() };
-    let gateway = Gateway::start(config, parts(&World::new(), &runtime)).unwrap();
+    let gateway = launch(config, &World::new(), &runtime).unwrap();
     assert_eq!(gateway.addresses().http, Some(address));
     assert_eq!(gateway.addresses().admin, None);
     assert_eq!(crate::raw_http::Connection::open(address).ask("GET", PATH, GOOD).status(), 200);
+    runtime.block_on(gateway.stop());
+}
+
+#[test]
+fn a_starting_node_answers_probes_and_refuses_queries_until_its_parts_are_there() {
+    let (world, runtime) = (World::new(), tokio::runtime::Runtime::new().unwrap());
+    let config = GatewayConfig { http: loopback(), admin: loopback(), ..GatewayConfig::default() };
+    let cell = std::sync::Arc::new(std::sync::OnceLock::new());
+    let gateway = Gateway::start(config, probes(&world), cell.clone()).unwrap();
+    let addresses = gateway.addresses();
+    let [mut http, mut admin] =
+        [addresses.http, addresses.admin].map(|at| crate::raw_http::Connection::open(at.unwrap()));
+    assert_eq!(admin.ask("GET", "/healthz", "").status(), 200);
+    assert_eq!(admin.ask("GET", "/api/v1/nodes", GOOD).problem_code(), "not_ready");
+    assert_eq!(http.ask("GET", PATH, GOOD).problem_code(), "not_ready");
+    cell.get_or_init(|| parts(&world, &runtime));
+    assert_eq!(http.ask("GET", PATH, GOOD).status(), 200, "on the same connection");
     runtime.block_on(gateway.stop());
 }

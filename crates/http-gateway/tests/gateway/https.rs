@@ -1,7 +1,7 @@
 //! The same over TLS.
 
 use crate::{
-    fakes::{GOOD, World, loopback, online, parts},
+    fakes::{GOOD, World, launch, loopback, online},
     raw_http::{Connection, DEADLINE},
 };
 use rollcall_http_gateway::{Gateway, GatewayConfig};
@@ -42,7 +42,7 @@ fn start() -> Secured {
     *world.otherwise.lock().unwrap() = Ok(online());
     let https = loopback().map(|listen| (listen, tls));
     let config = GatewayConfig { https, workers: 1, ..GatewayConfig::default() };
-    let gateway = Gateway::start(config, parts(&world, &runtime)).unwrap();
+    let gateway = launch(config, &world, &runtime).unwrap();
     Secured { world, gateway, runtime, certificate: issued.cert.der().clone(), folder }
 }
 

@@ -8,23 +8,19 @@ use crate::{
         IN_FLIGHT_PER_LINK_MAX, LANE_QUEUE_MAX, LANES_PER_LINK_MAX, PAYLOAD_BYTES_MAX, PREDECESSOR_WAIT,
         REFUSAL_BYTES_MAX,
     },
-    local::Local,
+    links::{inbound_links::DialledBy, table::Links},
     relay::{
         calls::{self, Passing},
         choice,
     },
-    transport::endpoint::version_refusal,
+    transport::dial::version_refusal,
 };
-use parking_lot::Mutex;
 use rollcall_contracts::{PeerCall, PeerHandler, trace};
 use rollcall_proto::{Frame, FrameBatch, Kind, PROTOCOL_VERSION, Reply, Request, frame, reply};
 use rollcall_types::NodeId;
 use std::{
     collections::HashMap,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
@@ -32,63 +28,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Status, Streaming};
 use tracing::{Instrument as _, Span};
 
-/// Whose connection a link is on.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum DialledBy {
-    Peer,
-    ThisNode,
-}
-
-/// The links on which peers call: one for each and each way of dialling, the newest.
-#[derive(Default)]
-pub(crate) struct InboundLinks {
-    newest: Mutex<HashMap<(NodeId, DialledBy), Place>>,
-    accepted: AtomicU64,
-}
-
-/// The ends of one link's life as others see it.
-#[derive(Clone)]
-struct Place {
-    /// Tells this link from others of the same peer.
-    serial: u64,
-    /// Asks it to end.
-    stop: CancellationToken,
-    /// Set when all its handlers have ended.
-    gone: CancellationToken,
-}
-
-impl InboundLinks {
-    /// Takes the peer's place; the link that had it is told to end.
-    fn take(&self, from: (NodeId, DialledBy), ended: &CancellationToken) -> (Place, Option<Place>) {
-        let serial = self.accepted.fetch_add(1, Ordering::Relaxed);
-        let place = Place { serial, stop: ended.child_token(), gone: CancellationToken::new() };
-        let former = self.newest.lock().insert(from, place.clone());
-        if let Some(former) = &former {
-            former.stop.cancel();
-        }
-        (place, former)
-    }
-
-    /// Gives the peer's place up, unless a newer link has taken it.
-    fn leave(&self, from: (NodeId, DialledBy), serial: u64) {
-        let mut newest = self.newest.lock();
-        if newest.get(&from).is_some_and(|place| place.serial == serial) {
-            newest.remove(&from);
-        }
-    }
-
-    /// Ends them all.
-    pub(crate) fn end_all(&self) {
-        for (_, place) in self.newest.lock().drain() {
-            place.stop.cancel();
-        }
-    }
-}
-
 /// One link on which a peer calls.
 pub(crate) struct Inbound {
     from: NodeId,
-    local: Arc<Local>,
+    links: Arc<Links>,
     replies: mpsc::Sender<Frame>,
     ending: Arc<OnceLock<Status>>,
     tasks: JoinSet<()>,
@@ -109,13 +52,13 @@ struct Job {
 impl Inbound {
     pub(crate) fn new(
         from: NodeId,
-        local: Arc<Local>,
+        links: Arc<Links>,
         replies: mpsc::Sender<Frame>,
         ending: Arc<OnceLock<Status>>,
     ) -> Self {
         Inbound {
             from,
-            local,
+            links,
             replies,
             ending,
             tasks: JoinSet::new(),
@@ -131,18 +74,18 @@ impl Inbound {
         dialled_by: DialledBy,
         connection_ended: &CancellationToken,
     ) {
-        let (place, former) = self.local.inbound.take((self.from, dialled_by), connection_ended);
+        let (place, former) = self.links.inbound.take((self.from, dialled_by), connection_ended);
         let _gone: DropGuard = place.gone.clone().drop_guard();
         if let Some(former) = former {
             // Its handlers end in moments; should one not, the peer's calls must not wait for ever.
             let _ = tokio::time::timeout(PREDECESSOR_WAIT, former.gone.cancelled()).await;
         }
-        tracing::debug!(peer = %self.from, node = %self.local.name, "a peer's link is up");
+        tracing::debug!(peer = %self.from, node = %self.links.local.name, "a peer's link is up");
         let reason = self.read(stream, &place.stop).await;
         tracing::debug!(peer = %self.from, why = reason.message(), "a peer's link has ended");
         let _ = self.ending.set(reason);
         self.tasks.shutdown().await;
-        self.local.inbound.leave((self.from, dialled_by), place.serial);
+        self.links.inbound.leave((self.from, dialled_by), place.serial);
     }
 
     async fn read(&mut self, mut stream: Streaming<FrameBatch>, stop: &CancellationToken) -> Status {
@@ -164,7 +107,7 @@ impl Inbound {
                 return Status::internal("a handler of this node has failed");
             }
             let now = Instant::now();
-            self.local.metrics.received.increment(batch.frames.len() as u64);
+            self.links.local.metrics.received.increment(batch.frames.len() as u64);
             for frame in batch.frames {
                 let Some(frame::Body::Request(request)) = frame.body else {
                     return Status::invalid_argument("the caller sent something else than a request");
@@ -190,11 +133,11 @@ impl Inbound {
     fn accept(&mut self, number: u64, request: Request, now: Instant) {
         match Kind::from_number(request.kind) {
             Some(Kind::Relay) => self.pass_on(number, request, now),
-            Some(Kind::Relayed) => match calls::taken_out(&self.local, self.from, request) {
+            Some(Kind::Relayed) => match calls::taken_out(&self.links, self.from, request) {
                 Ok((origin, request)) => self.take(number, origin, request, now),
                 Err(sentence) => self.refuse(number, sentence),
             },
-            Some(Kind::Reach) => self.reply(number, reply::Result::Payload(choice::reach(&self.local))),
+            Some(Kind::Reach) => self.reply(number, reply::Result::Payload(choice::reach(&self.links))),
             _ => self.take(number, self.from, request, now),
         }
     }
@@ -213,7 +156,7 @@ impl Inbound {
             if self.is_full() {
                 return self.refuse(number, "too many calls are in flight");
             }
-            let (handler, replies) = (Arc::clone(&self.local.handler), self.replies.clone());
+            let (handler, replies) = (Arc::clone(&self.links.local.handler), self.replies.clone());
             self.tasks.spawn(async move { answer(&*handler, &replies, job).await });
             return;
         }
@@ -223,7 +166,7 @@ impl Inbound {
         }
         let full = self.lanes.get(&lane).is_none_or(|jobs| jobs.try_send(job).is_err());
         if full {
-            self.local.metrics.lanes_full.increment(1);
+            self.links.local.metrics.lanes_full.increment(1);
             self.refuse(number, "too many calls wait in the lane");
         }
     }
@@ -234,7 +177,7 @@ impl Inbound {
         if self.is_full() {
             return self.reply(number, reply::Result::NotPassedOn("too many calls are in flight".to_owned()));
         }
-        match self.passing.pass_on(&self.local, self.from, request) {
+        match self.passing.pass_on(&self.links, self.from, request) {
             Ok(passed_on) => {
                 let replies = self.replies.clone();
                 let answering = async move { replies.send(reply_frame(number, passed_on.result().await)).await };
@@ -250,18 +193,18 @@ impl Inbound {
     fn is_full(&self) -> bool {
         let full = self.tasks.len() - self.lanes.len() >= IN_FLIGHT_PER_LINK_MAX;
         if full {
-            self.local.metrics.in_flight_full.increment(1);
+            self.links.local.metrics.in_flight_full.increment(1);
         }
         full
     }
 
     fn open_lane(&mut self, lane: (NodeId, u32)) -> bool {
         if self.lanes.len() >= LANES_PER_LINK_MAX {
-            self.local.metrics.lanes_full.increment(1);
+            self.links.local.metrics.lanes_full.increment(1);
             return false;
         }
         let (sender, mut jobs) = mpsc::channel::<Job>(LANE_QUEUE_MAX);
-        let (handler, replies) = (Arc::clone(&self.local.handler), self.replies.clone());
+        let (handler, replies) = (Arc::clone(&self.links.local.handler), self.replies.clone());
         self.tasks.spawn(async move {
             while let Some(job) = jobs.recv().await {
                 // Nobody waits any more for what is late: not handling it keeps the lane moving.
@@ -281,7 +224,7 @@ impl Inbound {
     fn reply(&self, number: u64, result: reply::Result) {
         // Without room for the answer the caller learns nothing, which is allowed: it finds its deadline.
         if self.replies.try_send(reply_frame(number, result)).is_err() {
-            self.local.metrics.replies_full.increment(1);
+            self.links.local.metrics.replies_full.increment(1);
         }
     }
 }

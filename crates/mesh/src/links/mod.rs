@@ -2,7 +2,10 @@
 
 pub(crate) mod batches;
 pub(crate) mod inbound;
+pub(crate) mod inbound_links;
 pub(crate) mod link;
+pub(crate) mod outbound;
 pub(crate) mod peer;
 pub(crate) mod peers;
 pub(crate) mod return_links;
+pub(crate) mod table;

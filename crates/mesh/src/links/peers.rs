@@ -1,6 +1,6 @@
 //! The peers this node keeps links to, as told from above.
 
-use crate::{links::peer::Peer, local::Local};
+use crate::links::peer::Peer;
 use parking_lot::RwLock;
 use rollcall_types::NodeId;
 use std::{
@@ -26,8 +26,12 @@ impl Peers {
         self.by_id.read().keys().copied().collect()
     }
 
-    /// Starts a task for each new peer, ends those of the others.
-    pub(crate) fn set(&self, local: &Arc<Local>, wanted: BTreeMap<NodeId, String>) {
+    /// Starts each new peer and stops those that are not wanted. Returns who came or went.
+    pub(crate) fn set(
+        &self,
+        wanted: BTreeMap<NodeId, String>,
+        start: impl Fn(NodeId, String) -> Arc<Peer>,
+    ) -> BTreeSet<NodeId> {
         let mut by_id = self.by_id.write();
         let before: BTreeSet<NodeId> = by_id.keys().copied().collect();
         by_id.retain(|id, peer| {
@@ -42,14 +46,8 @@ impl Peers {
                 peer.move_to(&address);
                 continue;
             }
-            let peer = Arc::new(Peer::new(id, address, local.ended.child_token()));
-            local.tasks.spawn(Arc::clone(&peer).run(Arc::clone(local)));
-            by_id.insert(id, peer);
+            by_id.insert(id, start(id, address));
         }
-        let now: BTreeSet<NodeId> = by_id.keys().copied().collect();
-        drop(by_id);
-        // Those that have come may have dialled this node before.
-        before.symmetric_difference(&now).for_each(|id| local.look_at(*id));
-        self.changed.notify_one();
+        &before ^ &by_id.keys().copied().collect()
     }
 }

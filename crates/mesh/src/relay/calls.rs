@@ -1,7 +1,11 @@
 //! Calls that pass a relay: this node as the one in the middle, and as the one that they are for. A node in the
 //! middle passes on for members only, to peers that its own link reaches, and never what was passed on already.
 
-use crate::{limits::RELAY_BYTES_MAX, links::link::Answer, local::Local, relay::next_hops};
+use crate::{
+    limits::RELAY_BYTES_MAX,
+    links::{link::Answer, table::Links},
+    relay::next_hops,
+};
 use rollcall_contracts::CallError;
 use rollcall_proto::{Kind, Request, reply};
 use rollcall_types::NodeId;
@@ -59,26 +63,27 @@ impl Passing {
     ///
     /// # Errors
     /// What to answer when it was not passed on.
-    pub(crate) fn pass_on(&self, local: &Local, origin: NodeId, request: Request) -> Result<PassedOn, reply::Result> {
+    pub(crate) fn pass_on(&self, links: &Links, origin: NodeId, request: Request) -> Result<PassedOn, reply::Result> {
         let not = |why: &str| Err(reply::Result::NotPassedOn(why.to_owned()));
         let deadline = Duration::from_millis(u64::from(request.deadline_ms));
         let Some((target, request)) = opened(request) else {
             return not("the envelope of a relayed call is empty, or holds another one");
         };
-        if local.peers.get(origin).is_none() {
+        if links.peers.get(origin).is_none() {
             return not("the caller is no member that this node knows");
         }
-        let Some(peer) = local.peers.get(target).filter(|_| target != origin) else {
+        let Some(peer) = links.peers.get(target).filter(|_| target != origin) else {
             return not("the target is no peer of this node");
         };
         let Some(room) = self.room(request.payload.len()) else {
-            local.metrics.relay_full.increment(1);
+            links.local.metrics.relay_full.increment(1);
             return not("too much of the caller is being passed on");
         };
         // By the link itself: a call is relayed once.
-        let answer =
-            peer.begin(local, next_hops::enveloped(Kind::Relayed, origin, request), deadline).map_err(result_of)?;
-        local.metrics.relayed_through.increment(1);
+        let answer = peer
+            .begin(&links.returns, next_hops::enveloped(Kind::Relayed, origin, request), deadline)
+            .map_err(result_of)?;
+        links.local.metrics.relayed_through.increment(1);
         Ok(PassedOn { answer, _room: room })
     }
 
@@ -93,15 +98,15 @@ impl Passing {
 ///
 /// # Errors
 /// A sentence, where it does not count.
-pub(crate) fn taken_out(local: &Local, common: NodeId, request: Request) -> Result<(NodeId, Request), &'static str> {
+pub(crate) fn taken_out(links: &Links, common: NodeId, request: Request) -> Result<(NodeId, Request), &'static str> {
     let Some((origin, request)) = opened(request) else {
         return Err("the envelope of a relayed call is empty, or holds another one");
     };
-    let known = |node| local.peers.get(node).is_some();
+    let known = |node| links.peers.get(node).is_some();
     if origin == common || !known(origin) || !known(common) {
         return Err("a relayed call comes from a member, over another one");
     }
-    local.metrics.relayed_in.increment(1);
+    links.local.metrics.relayed_in.increment(1);
     Ok((origin, request))
 }
 

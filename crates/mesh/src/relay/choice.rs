@@ -6,7 +6,7 @@
 
 use crate::{
     limits::{REACH_EVERY, REACH_NODES_MAX, REACH_WITHIN, RELAY_AFTER, RELAY_UNTIL_UP_FOR, SILENT_AFTER},
-    local::Local,
+    links::table::Links,
 };
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -83,22 +83,22 @@ struct Known {
 
 impl Known {
     /// Chooses the ways as things are now.
-    fn choose(&mut self, local: &Local) {
+    fn choose(&mut self, links: &Links) {
         let now = Instant::now();
-        let up = local.connected.borrow().clone();
+        let up = links.connected.borrow().clone();
         let is_silent = |node: &NodeId| {
-            let heard = local.peers.get(*node).and_then(|peer| peer.heard(local));
+            let heard = links.peers.get(*node).and_then(|peer| peer.heard(&links.returns));
             heard.is_none_or(|heard| now.duration_since(heard) >= SILENT_AFTER)
         };
         let answering: BTreeSet<NodeId> = up.iter().copied().filter(|node| !is_silent(node)).collect();
         self.said.retain(|node, _| up.contains(node));
-        self.states.note(&local.peers.ids(), &answering, now);
-        let relayed = local.ways.relayed();
+        self.states.note(&links.peers.ids(), &answering, now);
+        let relayed = links.ways.relayed();
         let said = |node: &NodeId| self.said.get(node).filter(|_| answering.contains(node)).cloned();
         let reach: Reach = up.iter().map(|node| (*node, said(node))).collect();
         let chosen = |peer| Some((peer, common_node(peer, relayed.get(&peer).copied(), &reach)?));
         let over = self.states.wanting(&relayed, now).into_iter().filter_map(chosen).collect();
-        local.ways.set(over, answering, &local.connected);
+        links.ways.set(over, answering, &links.connected);
     }
 
     /// Notes what a peer has answered. An answer that is none leaves what it said before: its link tells the rest.
@@ -118,28 +118,28 @@ impl Known {
 }
 
 /// Asks, and chooses again and again, until the mesh ends.
-pub(crate) async fn run(local: Arc<Local>) {
-    let mut connected = local.connected.subscribe();
+pub(crate) async fn run(links: Arc<Links>) {
+    let mut connected = links.connected.subscribe();
     let mut known = Known::default();
     let mut answers = FuturesUnordered::new();
     let mut tick = interval(REACH_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        known.choose(&local);
+        known.choose(&links);
         // Between two there is no third.
-        let is_needed = local.peers.ids().len() > 1;
+        let is_needed = links.peers.ids().len() > 1;
         tokio::select! {
-            () = local.ended.cancelled() => return,
+            () = links.local.ended.cancelled() => return,
             changed = connected.changed() => if changed.is_err() { return },
-            () = local.peers.changed.notified() => {}
+            () = links.peers.changed.notified() => {}
             Some((node, answer)) = answers.next() => known.note(node, answer),
             _ = tick.tick(), if is_needed => {
-                let up = local.connected.borrow().clone();
-                for (node, peer) in up.into_iter().filter_map(|node| Some((node, local.peers.get(node)?))) {
+                let up = links.connected.borrow().clone();
+                for (node, peer) in up.into_iter().filter_map(|node| Some((node, links.peers.get(node)?))) {
                     let request = Request { kind: Kind::Reach.number(), ..Request::default() };
-                    peer.ask_on_both_if_silent(&local, &request);
+                    peer.ask_on_both_if_silent(&links.returns, &request);
                     if !known.asked.contains(&node)
-                        && let Ok(answer) = peer.begin(&local, request, REACH_WITHIN)
+                        && let Ok(answer) = peer.begin(&links.returns, request, REACH_WITHIN)
                     {
                         known.asked.insert(node);
                         answers.push(async move { (node, answer.wait().await) });
@@ -151,8 +151,8 @@ pub(crate) async fn run(local: Arc<Local>) {
 }
 
 /// The answer to the question of a peer: whom calls can be passed on to.
-pub(crate) fn reach(local: &Local) -> Bytes {
-    let nodes = local.ways.answering().into_iter().map(|node| node.0).collect();
+pub(crate) fn reach(links: &Links) -> Bytes {
+    let nodes = links.ways.answering().into_iter().map(|node| node.0).collect();
     Bytes::from(ReachReply { nodes }.encode_to_vec())
 }
 

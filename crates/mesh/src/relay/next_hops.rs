@@ -1,15 +1,11 @@
 //! By which way calls to each peer go: a link, or a relay. What does not belong here: who decides it
 //! (`choice.rs`), and how a call is passed on (`calls.rs`).
 
-use crate::{links::link::Answer, local::Local, metrics::Metrics};
+use crate::metrics::Metrics;
 use parking_lot::Mutex;
-use rollcall_contracts::CallError;
 use rollcall_proto::{Kind, RelayedCall, Request};
 use rollcall_types::NodeId;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
 
 /// The way to a peer.
@@ -101,26 +97,6 @@ impl NextHops {
             differs
         });
     }
-}
-
-/// Begins a call to a peer, by whichever way there is.
-pub(crate) fn begin(local: &Local, to: NodeId, request: Request, deadline: Duration) -> Result<Answer, CallError> {
-    let Some(peer) = local.peers.get(to) else {
-        return Err(CallError::Unreachable(format!("node {to} is no peer of this node")));
-    };
-    if let Some(NextHop::Over(node)) = local.ways.way(to)
-        && let Some(common) = local.peers.get(node)
-    {
-        match common.begin(local, enveloped(Kind::Relay, to, request.clone()), deadline) {
-            // Nothing was sent, and the peer's own link may be up again.
-            Err(CallError::Unreachable(_)) => {}
-            begun => {
-                local.metrics.relayed_out.increment(u64::from(begun.is_ok()));
-                return begun;
-            }
-        }
-    }
-    peer.begin(local, request, deadline)
 }
 
 /// A call in the envelope for another link. There it has no lane: a link keeps what it passes on in order anyway.

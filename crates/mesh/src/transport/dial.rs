@@ -7,7 +7,7 @@ use crate::{
         HELLO_REQUEST_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, REFUSAL_BYTES_MAX, STREAM_WINDOW_BYTES,
     },
     local::Local,
-    transport::{endpoint::version_refusal, secret, tls},
+    transport::{secret, tls},
 };
 use bytes::Bytes;
 use rollcall_contracts::CallError;
@@ -15,7 +15,7 @@ use rollcall_proto::{
     Claim, HelloReply, HelloRequest, PROTOCOL_VERSION, Welcome, hello_reply, mesh_client::MeshClient,
 };
 use rollcall_types::NodeId;
-use std::{error::Error as _, fmt, io, net::SocketAddr, time::Duration};
+use std::{error::Error as _, fmt, net::SocketAddr, time::Duration};
 use tonic::{
     Code, Status,
     transport::{Channel, Endpoint},
@@ -23,27 +23,6 @@ use tonic::{
 
 /// How long one address of a name may take to accept a connection.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
-
-/// Finds the addresses of a host. Asked anew at every dial: nothing of an answer is kept.
-#[async_trait::async_trait]
-pub trait Resolve: fmt::Debug + Send + Sync + 'static {
-    /// The addresses of `host`, each with the port to dial, best first.
-    ///
-    /// # Errors
-    /// When the name cannot be resolved now.
-    async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>>;
-}
-
-/// The operating system's resolver.
-#[derive(Clone, Copy, Debug)]
-pub struct SystemResolver;
-
-#[async_trait::async_trait]
-impl Resolve for SystemResolver {
-    async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        Ok(tokio::net::lookup_host((host, port)).await?.collect())
-    }
-}
 
 /// Why a peer was not reached. Nothing was sent.
 #[derive(Debug, thiserror::Error)]
@@ -205,6 +184,14 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
 /// The reason for ending a link on which a peer speaks another version.
 pub(crate) fn check_version(version: u32) -> Result<(), String> {
     if version == PROTOCOL_VERSION { Ok(()) } else { Err(version_refusal(version)) }
+}
+
+/// The sentence for a version this program does not speak.
+pub(crate) fn version_refusal(version: u32) -> String {
+    format!(
+        "the peer speaks version {version} of the mesh protocol and this node version {PROTOCOL_VERSION}: run releases \
+         on both that know a common one"
+    )
 }
 
 #[cfg(test)]

@@ -8,14 +8,16 @@ use crate::{
     },
     links::{
         batches::{Backlog, Batches, ReplyBatches, RequestBatches},
-        inbound::{DialledBy, Inbound},
+        inbound::Inbound,
+        inbound_links::DialledBy,
         link::Link,
-        return_links,
+        table::Links,
     },
-    local::{Identity, Local},
+    local::Identity,
     snapshot,
     transport::{
         connection::{Caller, Session},
+        dial::version_refusal,
         secret,
     },
 };
@@ -46,8 +48,8 @@ pub(crate) struct Door {
 }
 
 impl Door {
-    pub(crate) fn new(local: Arc<Local>) -> Self {
-        let endpoint = Arc::new(Endpoint { local });
+    pub(crate) fn new(links: Arc<Links>) -> Self {
+        let endpoint = Arc::new(Endpoint { links });
         Door {
             hello: MeshServer::from_arc(Arc::clone(&endpoint))
                 .max_decoding_message_size(HELLO_REQUEST_BYTES_MAX)
@@ -89,7 +91,7 @@ type ToResult = fn(FrameBatch) -> Result<FrameBatch, Status>;
 
 /// The calls.
 pub(crate) struct Endpoint {
-    local: Arc<Local>,
+    links: Arc<Links>,
 }
 
 fn session<T>(request: &Request<T>) -> Result<Arc<Session>, Status> {
@@ -103,14 +105,6 @@ fn peer<T>(request: &Request<T>) -> Result<NodeId, Status> {
         Some(Caller::Peer(node)) => Ok(node),
         Some(Caller::Asker) | None => Err(Status::unauthenticated("this connection has not said hello as a peer")),
     }
-}
-
-/// The sentence for a version this program does not speak.
-pub(crate) fn version_refusal(version: u32) -> String {
-    format!(
-        "the peer speaks version {version} of the mesh protocol and this node version {PROTOCOL_VERSION}: run releases \
-         on both that know a common one"
-    )
 }
 
 #[async_trait::async_trait]
@@ -137,8 +131,8 @@ impl MeshService for Endpoint {
                 let challenge =
                     challenge.ok_or_else(|| Status::failed_precondition("no challenge is open on this connection"))?;
                 let (caller, welcome) = self.welcome(&claim, &challenge).inspect_err(|refusal| {
-                    self.local.metrics.rejected.increment(1);
-                    self.local.tell_of_refused(refusal.message());
+                    self.links.local.metrics.rejected.increment(1);
+                    self.links.local.tell_of_refused(refusal.message());
                 })?;
                 session.accept(caller);
                 hello_reply::Step::Welcome(welcome)
@@ -151,18 +145,18 @@ impl MeshService for Endpoint {
         if session(&request)?.caller().is_none() {
             return Err(Status::unauthenticated("this connection has not said hello"));
         }
-        join::answer(&self.local, request.into_inner()).await.map(Response::new)
+        join::answer(&self.links.local, request.into_inner()).await.map(Response::new)
     }
 
     async fn link(&self, request: Request<Streaming<FrameBatch>>) -> Result<Response<ReplyBatches>, Status> {
         let from = peer(&request)?;
         let (replies, queue) = mpsc::channel(REPLY_QUEUE_MAX);
         let ending = Arc::new(OnceLock::new());
-        let batches = Batches::new(queue, Backlog::default(), Arc::clone(&self.local.metrics));
-        let inbound = Inbound::new(from, Arc::clone(&self.local), replies, Arc::clone(&ending));
-        let local = Arc::clone(&self.local);
-        self.local.tasks.spawn(async move {
-            inbound.serve(request.into_inner(), DialledBy::Peer, &local.ended).await;
+        let batches = Batches::new(queue, Backlog::default(), Arc::clone(&self.links.local.metrics));
+        let inbound = Inbound::new(from, Arc::clone(&self.links), replies, Arc::clone(&ending));
+        let links = Arc::clone(&self.links);
+        self.links.local.tasks.spawn(async move {
+            inbound.serve(request.into_inner(), DialledBy::Peer, &links.local.ended).await;
         });
         Ok(Response::new(ReplyBatches::new(batches, ending)))
     }
@@ -172,8 +166,8 @@ impl MeshService for Endpoint {
         request: Request<Streaming<FrameBatch>>,
     ) -> Result<Response<Self::ReturnLinkStream>, Status> {
         let from = peer(&request)?;
-        let (link, batches) = Link::new(self.local.call_queue_max, Arc::clone(&self.local.metrics));
-        self.local.tasks.spawn(return_links::hold(Arc::clone(&self.local), from, link, request.into_inner()));
+        let (link, batches) = Link::new(self.links.local.call_queue_max, Arc::clone(&self.links.local.metrics));
+        self.links.local.tasks.spawn(hold_return_link(Arc::clone(&self.links), from, link, request.into_inner()));
         Ok(Response::new(batches.map(Ok as ToResult)))
     }
 
@@ -182,14 +176,14 @@ impl MeshService for Endpoint {
         request: Request<Streaming<SnapshotChunk>>,
     ) -> Result<Response<SnapshotReply>, Status> {
         let from = peer(&request)?;
-        snapshot::receive(&self.local, from, request.into_inner()).await.map(Response::new)
+        snapshot::receive(&self.links.local, from, request.into_inner()).await.map(Response::new)
     }
 }
 
 impl Endpoint {
     /// Judges a claim. Until the proof holds, the refusal tells nothing of this node.
     fn welcome(&self, claim: &Claim, challenge: &[u8]) -> Result<(Caller, Welcome), Status> {
-        let local = &self.local;
+        let local = &self.links.local;
         match &local.secret {
             Some(secret) if claim.proof.is_empty() && !secret.accepts_claim(claim, challenge) => {
                 return Err(Status::unauthenticated(
@@ -275,4 +269,16 @@ fn link_caller(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, Sta
         )));
     }
     Ok(Caller::Peer(NodeId(claim.node)))
+}
+
+/// Gives the peer's answers to those who wait, for as long as its connection lasts.
+async fn hold_return_link(links: Arc<Links>, peer: NodeId, link: Arc<Link>, answers: Streaming<FrameBatch>) {
+    links.returns.enter(peer, &link);
+    links.look_at(peer);
+    let received = links.local.ended.run_until_cancelled(link.receive_all(answers)).await;
+    let why = received.unwrap_or_else(|| "this node's mesh has ended".to_owned());
+    // In this order: who learns of a failed call finds the link down.
+    links.returns.leave(peer, &link);
+    links.look_at(peer);
+    link.end(&why);
 }

@@ -7,6 +7,7 @@ use crate::{
         ACCEPT_PAUSE, CONNECTION_WINDOW_BYTES, HANDSHAKE_DEADLINE, HEADER_BYTES_MAX, KEEPALIVE_INTERVAL,
         KEEPALIVE_TIMEOUT, STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
     },
+    links::table::Links,
     local::Local,
     transport::{connection::AcceptedStream, endpoint::Door, tls, unauthenticated::Room},
 };
@@ -42,32 +43,32 @@ pub(crate) fn check(files: &MeshTls) -> Result<(), tonic::transport::Error> {
 }
 
 /// Accepts and serves until the mesh ends.
-pub(crate) async fn run(local: Arc<Local>, listener: TcpListener, first: Server) {
+pub(crate) async fn run(links: Arc<Links>, listener: TcpListener, first: Server) {
     let listener = Arc::new(listener);
     let room = Arc::<Room>::default();
-    let mut tls = local.tls.subscribe();
+    let mut tls = links.local.tls.subscribe();
     let mut server = first;
     loop {
-        let retired = local.ended.child_token();
+        let retired = links.local.ended.child_token();
         let serving = server.serve_with_incoming_shutdown(
-            Door::new(Arc::clone(&local)),
-            Box::pin(incoming(Arc::clone(&local), Arc::clone(&listener), Arc::clone(&room))),
+            Door::new(Arc::clone(&links)),
+            Box::pin(incoming(Arc::clone(&links), Arc::clone(&listener), Arc::clone(&room))),
             retired.clone().cancelled_owned(),
         );
-        local.tasks.spawn(async move {
+        links.local.tasks.spawn(async move {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the mesh server ended");
             }
         });
         server = loop {
             let changed = tokio::select! {
-                () = local.ended.cancelled() => return,
+                () = links.local.ended.cancelled() => return,
                 changed = tls.changed() => changed,
             };
             if changed.is_err() {
                 return;
             }
-            match self::server(&local) {
+            match self::server(&links.local) {
                 Ok(renewed) => break renewed,
                 Err(error) => tracing::error!(%error, "renewed mesh certificates cannot be used"),
             }
@@ -79,11 +80,11 @@ pub(crate) async fn run(local: Arc<Local>, listener: TcpListener, first: Server)
 /// Accepted connections, as many at once as there is room for. It never fails: what a single accept brings must not
 /// end the listener.
 fn incoming(
-    local: Arc<Local>,
+    links: Arc<Links>,
     listener: Arc<TcpListener>,
     room: Arc<Room>,
 ) -> impl Stream<Item = io::Result<AcceptedStream>> {
-    futures_util::stream::unfold((local, listener, room), |(local, listener, room)| async move {
+    futures_util::stream::unfold((links, listener, room), |(links, listener, room)| async move {
         let place = room.place().await?;
         let socket = loop {
             match listener.accept().await {
@@ -97,9 +98,9 @@ fn incoming(
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "cannot set tcp_nodelay");
         }
-        let ended = local.ended.child_token();
-        let stream = AcceptedStream::new(socket, ended.clone(), place, local.tasks.token());
+        let ended = links.local.ended.child_token();
+        let stream = AcceptedStream::new(socket, ended.clone(), place, links.local.tasks.token());
         room.entered(stream.session(), ended);
-        Some((Ok(stream), (local, listener, room)))
+        Some((Ok(stream), (links, listener, room)))
     })
 }

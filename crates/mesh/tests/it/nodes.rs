@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rollcall_contracts::{CallError, PeerCall, PeerHandler};
-use rollcall_mesh::{HelloSource, Mesh, MeshConfig, Resolve, SnapshotHandler};
+use rollcall_mesh::{HelloSource, Mesh, MeshConfig, Resolve};
 use rollcall_types::{NodeId, NodeName};
 use std::{
     collections::BTreeMap,
@@ -81,10 +81,15 @@ impl PeerHandler for Script {
             other => Err(format!("kind {other} is not known")),
         }
     }
-}
 
-#[async_trait::async_trait]
-impl SnapshotHandler for Script {
+    async fn join(&self, request: Bytes) -> Result<Bytes, String> {
+        if request.as_ref() == b"later" {
+            Err("not now".to_owned())
+        } else {
+            Ok([b"welcome ", &request[..]].concat().into())
+        }
+    }
+
     async fn install_snapshot(&self, from: NodeId, group: u32, head: Bytes, data: Bytes) -> Result<Bytes, String> {
         if head.as_ref() == b"refuse" {
             return Err("as asked".to_owned());
@@ -128,7 +133,6 @@ impl Node {
         change(&mut config);
         let script = Arc::new(Script { gate: Semaphore::new(0), noted: Mutex::new(Vec::new()), held: Mutex::new(0) });
         let mesh = Mesh::start(config, Arc::clone(&script) as _, Arc::new(Hello("the hello of a node"))).unwrap();
-        mesh.set_snapshot_handler(Arc::clone(&script) as _);
         Node { mesh, script }
     }
 

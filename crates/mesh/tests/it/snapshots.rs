@@ -1,9 +1,9 @@
 //! Snapshots in pieces.
 
-use crate::nodes::{Hello, Node, Script, WITHIN, pair, within};
+use crate::nodes::{Hello, Node, WITHIN, pair, within};
 use bytes::Bytes;
-use rollcall_contracts::CallError;
-use rollcall_mesh::{Mesh, MeshConfig, SNAPSHOT_BYTES_MAX, SNAPSHOT_HEAD_BYTES_MAX, SnapshotHandler};
+use rollcall_contracts::{CallError, PeerCall, PeerHandler};
+use rollcall_mesh::{Mesh, MeshConfig, SNAPSHOT_BYTES_MAX, SNAPSHOT_HEAD_BYTES_MAX};
 use rollcall_types::{NodeId, NodeName};
 use std::{
     net::TcpListener,
@@ -45,13 +45,12 @@ async fn too_large_a_snapshot_is_refused_unsent() {
     }
 }
 
-/// Node 2, without a handler of snapshots.
-fn bare() -> Mesh {
+/// Node 2.
+fn second(handler: Arc<Busy>) -> Mesh {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let config = MeshConfig::new(listener, address, "lab".to_owned(), NodeName("n".to_owned()));
-    let script = Script { gate: Semaphore::new(0), noted: Mutex::default(), held: Mutex::default() };
-    let mesh = Mesh::start(config, Arc::new(script), Arc::new(Hello(""))).unwrap();
+    let mesh = Mesh::start(config, handler, Arc::new(Hello(""))).unwrap();
     mesh.identify(NodeId(2), "c1".to_owned());
     mesh
 }
@@ -63,7 +62,11 @@ struct Busy {
 }
 
 #[async_trait::async_trait]
-impl SnapshotHandler for Busy {
+impl PeerHandler for Busy {
+    async fn handle(&self, call: PeerCall) -> Result<Bytes, String> {
+        Ok(call.payload)
+    }
+
     async fn install_snapshot(&self, _: NodeId, _: u32, _: Bytes, _: Bytes) -> Result<Bytes, String> {
         self.begun.add_permits(1);
         let told = self.go_on.lock().unwrap().recv_timeout(WITHIN / 2);
@@ -74,10 +77,9 @@ impl SnapshotHandler for Busy {
 // One thread for all tasks of both nodes: it must stay free.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_installation_that_keeps_its_thread_busy_holds_up_no_connection() {
-    let second = bare();
     let (tell, go_on) = mpsc::channel();
     let busy = Arc::new(Busy { begun: Semaphore::new(0), go_on: Mutex::new(go_on) });
-    second.set_snapshot_handler(Arc::clone(&busy) as _);
+    let second = second(Arc::clone(&busy));
     let first = Node::identified(1, |_| {});
     first.link(2, second.local_addr().to_string()).await;
     let sending = first.mesh.send_snapshot(NodeId(2), 0, Bytes::new(), vec![1; 10], WITHIN);
@@ -88,13 +90,4 @@ async fn an_installation_that_keeps_its_thread_busy_holds_up_no_connection() {
     };
     let (answer, ()) = tokio::join!(within(sending), within(calling));
     assert_eq!(answer, Ok(Bytes::from_static(b"installed")));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_takes_no_snapshots_yet_says_so() {
-    let bare = bare();
-    let first = Node::identified(1, |_| {});
-    first.link(2, bare.local_addr().to_string()).await;
-    let answer = first.mesh.send_snapshot(NodeId(2), 0, Bytes::new(), Bytes::new(), WITHIN).await;
-    assert!(matches!(&answer, Err(CallError::Refused(why)) if why.contains("snapshots yet")), "{answer:?}");
 }

@@ -4,6 +4,7 @@ use crate::{
     raw::{packet, v5, v5_with},
     world::World,
 };
+use rollcall_broker::Extensions;
 use rollcall_contracts::{
     Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator, Role,
 };
@@ -46,9 +47,7 @@ impl AuthenticationExchange for Challenged {
 }
 
 async fn world(limits: Limits) -> World {
-    let world = World::with(limits).await;
-    world.broker.set_authenticators(vec![Arc::new(Backwards)]);
-    world
+    World::extended(limits, Extensions { authenticators: vec![Arc::new(Backwards)], ..Extensions::default() }).await
 }
 
 /// The properties of a method and data.

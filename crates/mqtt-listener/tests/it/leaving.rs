@@ -6,7 +6,9 @@ use crate::{
     raw::{DISCONNECT, PINGREQ, Raw, packet, subscribe_v3, text, v311},
     world::{World, message, until},
 };
+use rollcall_broker::Extensions;
 use rollcall_contracts::DeliveryTarget;
+use rollcall_session::Limits;
 use rollcall_types::DisconnectReason;
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -99,9 +101,10 @@ async fn a_disconnect_counts_while_messages_are_on_their_way_to_the_client() {
 
 #[tokio::test]
 async fn a_disconnect_counts_behind_a_message_that_is_still_being_committed() {
-    let world = World::new().await;
     let retained = Arc::new(FakeRetained::default());
-    world.broker.set_retained(retained.clone());
+    let world =
+        World::extended(Limits::default(), Extensions { retained: Some(retained.clone()), ..Extensions::default() })
+            .await;
     let (answer, waiting) = oneshot::channel();
     *retained.kept_late.lock().unwrap() = Some(waiting);
     let mut raw = world.connect(&v311("a", 60)).await;

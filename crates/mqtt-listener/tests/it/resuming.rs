@@ -5,7 +5,9 @@ use crate::{
     raw::{DISCONNECT, Raw, packet, subscribe_v3, subscribe_v5, text},
     world::{World, until},
 };
+use rollcall_broker::Extensions;
 use rollcall_contracts::RetainError;
+use rollcall_session::Limits;
 use std::sync::{Arc, atomic::Ordering};
 use tokio::sync::oneshot;
 
@@ -101,9 +103,10 @@ async fn a_qos_2_message_that_reached_nobody_before_its_connection_ended_is_take
 
 #[tokio::test]
 async fn mqtt_3_is_not_told_that_a_message_was_taken_when_that_failed_after_its_connection() {
-    let world = World::new().await;
     let retained = Arc::new(FakeRetained::default());
-    world.broker.set_retained(retained.clone());
+    let world =
+        World::extended(Limits::default(), Extensions { retained: Some(retained.clone()), ..Extensions::default() })
+            .await;
     let first = connect(&world, &v311_kept("w"), false).await;
     let (answer, waiting) = oneshot::channel();
     *retained.kept_late.lock().unwrap() = Some(waiting);

@@ -4,7 +4,7 @@ use crate::{
     fakes::{FakeAdmission, FakeLease, FakePeers, FakeStore},
     raw::Raw,
 };
-use rollcall_broker::{Broker, BrokerConfig, MemorySessions};
+use rollcall_broker::{Broker, BrokerConfig, Connections, Dependencies, Extensions, MemorySessions};
 use rollcall_mqtt_listener::{ListenerConfig, MqttListeners};
 use rollcall_session::Limits;
 use rollcall_types::{Message, MessageProperties, QoS};
@@ -32,25 +32,34 @@ impl World {
     }
 
     pub(crate) async fn with(limits: Limits) -> Self {
+        World::extended(limits, Extensions::default()).await
+    }
+
+    pub(crate) async fn extended(limits: Limits, extensions: Extensions) -> Self {
         let free = SocketAddr::from(([127, 0, 0, 1], 0));
         let config =
             ListenerConfig { mqtt: Some(free), ws: Some(free), limits: Arc::new(limits), ..ListenerConfig::default() };
-        World::with_config(config).await
+        World::build(config, extensions).await
     }
 
     pub(crate) async fn with_config(config: ListenerConfig) -> Self {
+        World::build(config, Extensions::default()).await
+    }
+
+    async fn build(config: ListenerConfig, extensions: Extensions) -> Self {
         let store = Arc::new(FakeStore::default());
         let lease = Arc::new(FakeLease::default());
         let admission = Arc::new(FakeAdmission::default());
         let peers = Arc::new(FakePeers::default());
-        let broker = Broker::new(
-            BrokerConfig::default(),
-            store.clone(),
-            lease.clone(),
-            admission.clone(),
-            peers.clone(),
-            Arc::new(MemorySessions::default()),
-        );
+        let dependencies = Dependencies {
+            store: store.clone(),
+            lease: lease.clone(),
+            admission: admission.clone(),
+            peers: peers.clone(),
+            sessions: Arc::new(MemorySessions::default()),
+            connections: Connections::default(),
+        };
+        let broker = Broker::new(BrokerConfig::default(), dependencies, extensions);
         let listeners = MqttListeners::start(config, broker.clone()).await.unwrap();
         World { broker, listeners, store, lease, admission, peers }
     }

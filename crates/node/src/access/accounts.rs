@@ -10,14 +10,14 @@ use rollcall_raft::Replication;
 use rollcall_tls::Certificates;
 use rollcall_types::ClusterTime;
 use std::sync::{
-    Arc, OnceLock,
+    Arc,
     atomic::{AtomicU64, Ordering},
 };
 use tokio_util::sync::CancellationToken;
 
-/// [`UserSource`] over the replica of the cluster group; not available until there is one that is formed.
+/// [`UserSource`] over the replica of the cluster group; not available until the cluster is formed.
 pub(crate) struct ReplicatedAccounts {
-    replication: OnceLock<Arc<Replication>>,
+    replication: Arc<Replication>,
     default_effect: Effect,
     compiled: ArcSwap<CompiledPolicies>,
     blocks: ArcSwap<CompiledBlocks>,
@@ -26,28 +26,23 @@ pub(crate) struct ReplicatedAccounts {
 }
 
 impl ReplicatedAccounts {
-    pub(crate) fn new(allow_by_default: bool) -> Self {
+    pub(crate) fn new(replication: Arc<Replication>, allow_by_default: bool) -> Self {
         let default_effect = if allow_by_default { Effect::Allow } else { Effect::Deny };
-        ReplicatedAccounts {
-            replication: OnceLock::new(),
+        let accounts = ReplicatedAccounts {
+            replication,
             default_effect,
             compiled: ArcSwap::from_pointee(CompiledPolicies::new(&[], default_effect)),
             blocks: ArcSwap::default(),
             revision: AtomicU64::new(0),
-        }
-    }
-
-    /// The groups run from now on.
-    pub(crate) fn set(&self, replication: Arc<Replication>) {
-        let _ = self.replication.set(replication);
-        self.refresh();
+        };
+        accounts.refresh();
+        accounts
     }
 
     /// Looks whether somebody may have lost a right or got one, and compiles policies and block rules if so. Called after
     /// each change of the cluster state. True when it may be.
     pub(crate) fn refresh(&self) -> bool {
-        let Some(replication) = self.replication.get() else { return false };
-        let applied = replication.groups().cluster().replica().read();
+        let applied = self.replication.groups().cluster().replica().read();
         // Of a cluster that is formed it is never 0.
         let revision = if applied.state.facts().is_some() { applied.state.rights_revision() } else { 0 };
         if revision == self.revision.load(Ordering::SeqCst) {
@@ -66,8 +61,7 @@ impl ReplicatedAccounts {
 
 impl UserSource for ReplicatedAccounts {
     fn user(&self, username: &str) -> Option<User> {
-        let replication = self.replication.get()?;
-        replication.groups().cluster().replica().read().state.user(username).cloned()
+        self.replication.groups().cluster().replica().read().state.user(username).cloned()
     }
 
     fn version(&self) -> u64 {
@@ -83,32 +77,25 @@ impl UserSource for ReplicatedAccounts {
     }
 
     fn scram_keys(&self, username: &str) -> Option<ScramKeys> {
-        let replication = self.replication.get()?;
-        replication.groups().cluster().replica().read().state.access().scram_keys(username).cloned()
+        self.replication.groups().cluster().replica().read().state.access().scram_keys(username).cloned()
     }
 
     fn cluster_id(&self) -> String {
-        let Some(replication) = self.replication.get() else { return String::new() };
-        let applied = replication.groups().cluster().replica().read();
+        let applied = self.replication.groups().cluster().replica().read();
         applied.state.facts().map(|facts| facts.cluster_id.clone()).unwrap_or_default()
     }
 
     fn certificate_counts(&self, fingerprint: &[u8]) -> bool {
-        let Some(replication) = self.replication.get() else { return false };
         let id = certificate_id(fingerprint);
-        replication.groups().cluster().replica().read().state.access().certificate_counts(&id)
+        self.replication.groups().cluster().replica().read().state.access().certificate_counts(&id)
     }
 
     fn token(&self, id: &str) -> Option<ApiToken> {
-        let replication = self.replication.get()?;
-        replication.groups().cluster().replica().read().state.access().tokens().get(id).cloned()
+        self.replication.groups().cluster().replica().read().state.access().tokens().get(id).cloned()
     }
 
     fn now(&self) -> ClusterTime {
-        self.replication
-            .get()
-            .map(|replication| replication.groups().cluster().replica().real_now())
-            .unwrap_or_default()
+        self.replication.groups().cluster().replica().real_now()
     }
 
     fn is_available(&self) -> bool {

@@ -34,6 +34,7 @@ pub(crate) fn offered(
 }
 
 /// The authenticators, and what has to run for them.
+#[derive(Default)]
 pub(crate) struct Authenticators {
     /// In their order.
     pub(crate) chain: Vec<Link>,
@@ -46,7 +47,7 @@ pub(crate) struct Authenticators {
 impl Authenticators {
     /// Those that the configuration names. The metrics recorder must be installed before.
     pub(crate) fn of(auth: &AuthConfig, devices: &Arc<ReplicatedDevices>) -> Result<Self, StartError> {
-        let mut all = Authenticators { chain: Vec::new(), shown: Vec::new(), fetched: Vec::new() };
+        let mut all = Authenticators::default();
         for named in &auth.authenticators {
             let asked: Option<Arc<dyn Authenticator>> = match named {
                 config::Authenticator::Users | config::Authenticator::Scram => None,
@@ -90,7 +91,12 @@ impl Authenticators {
 /// # Errors
 /// With the first that cannot.
 pub(crate) fn check(auth: &AuthConfig) -> Result<(), StartError> {
-    Authenticators::of(auth, &Arc::new(ReplicatedDevices::new(String::new()))).map(drop)
+    auth.authenticators.iter().try_for_each(|named| match named {
+        config::Authenticator::Users | config::Authenticator::Scram | config::Authenticator::X509 => Ok(()),
+        config::Authenticator::Jwt => in_section("auth.jwt", jwt(&auth.jwt)).map(drop),
+        config::Authenticator::Http => in_section("auth.http", http(&auth.http)).map(drop),
+        config::Authenticator::Jwks => in_section("auth.jwks", Authenticators::default().jwks(&auth.jwks)).map(drop),
+    })
 }
 
 /// What is wrong in a section, and what to set.
@@ -206,14 +212,10 @@ mod tests {
     use crate::config::Secret;
     use config::Authenticator;
 
-    fn devices() -> Arc<ReplicatedDevices> {
-        Arc::new(ReplicatedDevices::new("n1".to_owned()))
-    }
-
     fn problem(change: impl FnOnce(&mut AuthConfig)) -> String {
         let mut auth = AuthConfig { authenticators: vec![Authenticator::Users], ..AuthConfig::default() };
         change(&mut auth);
-        Authenticators::of(&auth, &devices()).map(|all| all.chain.len()).unwrap_err().to_string()
+        check(&auth).unwrap_err().to_string()
     }
 
     #[test]
@@ -237,6 +239,6 @@ mod tests {
         assert!(problem.contains("not of the form name=value"), "{problem}");
         let mut auth = AuthConfig::default();
         with_secret(&mut auth);
-        assert_eq!(Authenticators::of(&auth, &devices()).map(|all| all.chain.len()).map_err(|e| e.to_string()), Ok(2));
+        check(&auth).unwrap();
     }
 }

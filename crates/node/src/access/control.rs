@@ -7,10 +7,7 @@ use rollcall_cluster::{Actor, ClusterChange, ClusterOutcome, ClusterState, Manag
 use rollcall_contracts::{AccessControl, AskedChange, ChangeUnavailable, HashedPassword, IssuedToken};
 use rollcall_raft::Replication;
 use rollcall_types::ClusterTime;
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
 /// Longest wait for the cluster group to decide.
@@ -18,23 +15,18 @@ const CHANGE_WITHIN: Duration = Duration::from_secs(3);
 /// Longest wait until this node knows of a change that was made; it is made either way.
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 
-/// [`AccessControl`] over the replica of the cluster group, once there is one.
+/// [`AccessControl`] over the replica of the cluster group.
 pub(crate) struct ReplicatedAccess {
     node: String,
     /// Passwords get keys for SCRAM-SHA-256.
     with_scram: bool,
-    replication: OnceLock<Arc<Replication>>,
+    replication: Arc<Replication>,
 }
 
 impl ReplicatedAccess {
     /// Of the node of this name.
-    pub(crate) fn new(node: String, with_scram: bool) -> Self {
-        ReplicatedAccess { node, with_scram, replication: OnceLock::new() }
-    }
-
-    /// The groups run from now on.
-    pub(crate) fn set(&self, replication: Arc<Replication>) {
-        let _ = self.replication.set(replication);
+    pub(crate) fn new(replication: Arc<Replication>, node: String, with_scram: bool) -> Self {
+        ReplicatedAccess { node, with_scram, replication }
     }
 }
 
@@ -83,8 +75,7 @@ pub(crate) fn hashed(password: &str, with_scram: bool) -> Result<HashedPassword,
 #[async_trait]
 impl AccessControl for ReplicatedAccess {
     fn look(&self, look: &mut dyn FnMut(&ClusterState)) -> bool {
-        let Some(replication) = self.replication.get() else { return false };
-        let applied = replication.groups().cluster().replica().read();
+        let applied = self.replication.groups().cluster().replica().read();
         let is_formed = applied.state.facts().is_some();
         if is_formed {
             look(&applied.state);
@@ -93,14 +84,11 @@ impl AccessControl for ReplicatedAccess {
     }
 
     fn now(&self) -> ClusterTime {
-        self.replication
-            .get()
-            .map(|replication| replication.groups().cluster().replica().real_now())
-            .unwrap_or_default()
+        self.replication.groups().cluster().replica().real_now()
     }
 
     async fn change(&self, mut asked: AskedChange) -> Result<ClusterOutcome, ChangeUnavailable> {
-        let replication = self.replication.get().ok_or(ChangeUnavailable)?;
+        let replication = &self.replication;
         let only_if = std::mem::take(&mut asked.only_if);
         let condition = replication.groups().cluster().replica().read().state.condition_of(only_if, &asked.change);
         match condition {

@@ -8,12 +8,8 @@ use rollcall_contracts::{
     CannotSay, CertificateEvent, CertificateTold, DeviceRegistry, FINGERPRINT_BYTES, certificate_id,
 };
 use rollcall_raft::Replication;
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, OnceLock, Weak},
-    time::Duration,
-};
-use tokio::time::timeout;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::{sync::mpsc, time::timeout};
 
 /// Longest wait until a certificate is registered.
 const REGISTER_WITHIN: Duration = Duration::from_secs(3);
@@ -21,12 +17,14 @@ const REGISTER_WITHIN: Duration = Duration::from_secs(3);
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 /// Most certificates that are being registered at a time; more are told to come back.
 const REGISTERING_MAX: usize = 256;
+/// Most events on their way to the broker: one for each CONNECT that can be under way.
+const EVENTS_WAITING_MAX: usize = 8192;
 
-/// [`DeviceRegistry`] over the replica of the cluster group, once there is one.
+/// [`DeviceRegistry`] over the replica of the cluster group.
 pub(crate) struct ReplicatedDevices {
     node: String,
-    replication: OnceLock<Arc<Replication>>,
-    broker: OnceLock<Weak<Broker>>,
+    replication: Arc<Replication>,
+    events: mpsc::Sender<DeviceEvent>,
     registering: Mutex<BTreeSet<[u8; FINGERPRINT_BYTES]>>,
     shut_out: Mutex<ShutOut>,
 }
@@ -51,25 +49,12 @@ impl ShutOut {
 }
 
 impl ReplicatedDevices {
-    /// Of the node of this name.
-    pub(crate) fn new(node: String) -> Self {
-        ReplicatedDevices {
-            node,
-            replication: OnceLock::new(),
-            broker: OnceLock::new(),
-            registering: Mutex::default(),
-            shut_out: Mutex::default(),
-        }
-    }
-
-    /// The groups run from now on.
-    pub(crate) fn set(&self, replication: Arc<Replication>) {
-        let _ = self.replication.set(replication);
-    }
-
-    /// Events are told by this broker.
-    pub(crate) fn tell_by(&self, broker: &Arc<Broker>) {
-        let _ = self.broker.set(Arc::downgrade(broker));
+    /// Of the node of this name; and what [`publish_events`] takes.
+    pub(crate) fn new(replication: Arc<Replication>, node: String) -> (Arc<Self>, mpsc::Receiver<DeviceEvent>) {
+        let (events, queue) = mpsc::channel(EVENTS_WAITING_MAX);
+        let devices =
+            ReplicatedDevices { node, replication, events, registering: Mutex::default(), shut_out: Mutex::default() };
+        (Arc::new(devices), queue)
     }
 
     /// Whether it is one that is shut out, in other bytes: whoever holds a certificate can write its signature in a second
@@ -81,8 +66,7 @@ impl ReplicatedDevices {
     }
 
     fn look<R>(&self, look: impl FnOnce(&rollcall_cluster::AccessState) -> R) -> Result<R, CannotSay> {
-        let replication = self.replication.get().ok_or(CannotSay)?;
-        let applied = replication.groups().cluster().replica().read();
+        let applied = self.replication.groups().cluster().replica().read();
         applied.state.facts().ok_or(CannotSay)?;
         Ok(look(applied.state.access()))
     }
@@ -110,7 +94,7 @@ impl DeviceRegistry for ReplicatedDevices {
         fingerprint: &[u8; FINGERPRINT_BYTES],
         device: DeviceCertificate,
     ) -> Result<bool, CannotSay> {
-        let replication = self.replication.get().ok_or(CannotSay)?;
+        let replication = &self.replication;
         if self.is_shut_out(replication, &device) {
             tracing::warn!(node = %self.node, "a certificate that does not count came in other bytes, and is not registered");
             return Ok(false);
@@ -142,9 +126,30 @@ impl DeviceRegistry for ReplicatedDevices {
         fingerprint: &[u8; FINGERPRINT_BYTES],
         device: &DeviceCertificate,
     ) {
-        let Some(broker) = self.broker.get().and_then(Weak::upgrade) else { return };
-        let id = certificate_id(fingerprint);
-        broker.tell_certificate(&CertificateEvent { told, client_id, id: &id, device });
+        let event = DeviceEvent {
+            told,
+            client_id: client_id.to_owned(),
+            id: certificate_id(fingerprint),
+            device: device.clone(),
+        };
+        if self.events.try_send(event).is_err() {
+            tracing::warn!(client_id, "too many certificate events wait; this one is dropped");
+        }
+    }
+}
+
+/// A [`CertificateEvent`] on its way to the broker, which is built after the authenticators.
+pub(crate) struct DeviceEvent {
+    told: CertificateTold,
+    client_id: String,
+    id: String,
+    device: DeviceCertificate,
+}
+
+/// Hands the events to the broker, until dropped.
+pub(crate) async fn publish_events(mut events: mpsc::Receiver<DeviceEvent>, broker: Arc<Broker>) {
+    while let Some(DeviceEvent { told, client_id, id, device }) = events.recv().await {
+        broker.tell_certificate(&CertificateEvent { told, client_id: &client_id, id: &id, device: &device });
     }
 }
 

@@ -113,7 +113,8 @@ impl Restoring {
     /// Whether no client is on record and nothing retained, as far as one page tells.
     async fn is_empty(&self, partitions: u16) -> Result<(), RestoreError> {
         let question = ClientsQuestion { limit: 1, ..ClientsQuestion::default() };
-        let page = self.replication.questions().clients(question).await.map_err(|_| RestoreError::Unavailable)?;
+        let page =
+            self.replication.questions().clients_on_record(question).await.map_err(|_| RestoreError::Unavailable)?;
         let mut empty = page.clients.is_empty() && page.next.is_none();
         for partition in (0..partitions).map(PartitionId) {
             let from = RetainedPlace { partition, within: None };

@@ -9,11 +9,7 @@ use rollcall_backup::{BackupHead, BackupWriter};
 use rollcall_contracts::{BackupError, Backups, FilePieces, PiecesCut, RestoreError, Restored, StatusError};
 use rollcall_raft::Replication;
 use rollcall_types::{BackupId, GroupId, LogIndex};
-use std::{
-    collections::VecDeque,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::Instant,
@@ -26,30 +22,25 @@ const GROUP_WITHIN: Duration = Duration::from_secs(30);
 /// Pause between two tries.
 const GROUP_PAUSE: Duration = Duration::from_millis(100);
 
-/// [`Backups`] over the groups, once there are some.
+/// [`Backups`] over the groups.
 pub(crate) struct ReplicatedBackups {
     node: String,
-    replication: OnceLock<Arc<Replication>>,
+    replication: Arc<Replication>,
     /// One at a time: a state is held whole.
     room: Arc<Semaphore>,
 }
 
 impl ReplicatedBackups {
     /// Of the node of this name.
-    pub(crate) fn new(node: String) -> Self {
-        ReplicatedBackups { node, replication: OnceLock::new(), room: Arc::new(Semaphore::new(1)) }
-    }
-
-    /// The groups run from now on.
-    pub(crate) fn set(&self, replication: Arc<Replication>) {
-        let _ = self.replication.set(replication);
+    pub(crate) fn new(replication: Arc<Replication>, node: String) -> Self {
+        ReplicatedBackups { node, replication, room: Arc::new(Semaphore::new(1)) }
     }
 }
 
 #[async_trait]
 impl Backups for ReplicatedBackups {
     async fn take(&self) -> Result<Box<dyn FilePieces>, BackupError> {
-        let replication = self.replication.get().ok_or(BackupError::Unavailable)?;
+        let replication = &self.replication;
         let room = Arc::clone(&self.room).try_acquire_owned().map_err(|_| BackupError::Busy)?;
         // Read before the answer begins, so that a node without a quorum can say so.
         let accounts = replication.states().state_of(GroupId::CLUSTER).await.map_err(|_| BackupError::Unavailable)?;
@@ -82,7 +73,7 @@ impl Backups for ReplicatedBackups {
     }
 
     async fn restore(&self, file: Box<dyn FilePieces>, by: &str, source: &str) -> Result<Restored, RestoreError> {
-        let replication = self.replication.get().ok_or(RestoreError::Unavailable)?;
+        let replication = &self.replication;
         let _room = Arc::clone(&self.room).try_acquire_owned().map_err(|_| RestoreError::Busy)?;
         let by = rollcall_cluster::Actor { name: by.to_owned(), source: source.to_owned(), node: self.node.clone() };
         let restored = Restoring::new(Arc::clone(replication), by).restore(file).await;

@@ -2,12 +2,17 @@
 //! held up: its directory may be a copy, an old one, or one that the others have given up. Why they object is decided by
 //! `cluster::Introduction`.
 
-use crate::{errors::StartError, peers::calls::PeerCalls};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rollcall_cluster::{Introduction, Objection};
+use rollcall_forwarding::Forwarder;
 use rollcall_mesh::Mesh;
-use rollcall_raft::payload::{self, LIVENESS_FORMAT_VERSION};
+use rollcall_raft::{
+    Replication,
+    payload::{self, LIVENESS_FORMAT_VERSION},
+};
+use rollcall_serving::OtherMembers;
+use rollcall_types::Incarnation;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -32,19 +37,17 @@ impl Introducing {
     ///
     /// # Errors
     /// When this process must not take part.
-    pub(crate) async fn introduce(&self) -> Result<(), StartError> {
+    pub(crate) async fn introduce(&self) -> Result<(), Objection> {
         let begun = Instant::now();
         loop {
             match self.ask().await {
                 None => return Ok(()),
                 Some(Objection::InUse { heard_ms }) => {
                     if begun.elapsed() > Duration::from_millis(heard_ms) + ON_THE_WAY {
-                        return Err(StartError::DirectoryInUse);
+                        return Err(Objection::InUse { heard_ms });
                     }
                 }
-                Some(Objection::Departed) => return Err(StartError::Departed),
-                Some(Objection::Remade { cluster_id }) => return Err(StartError::ClusterRemade { cluster_id }),
-                Some(Objection::OldDirectory) => return Err(StartError::OldDirectory),
+                Some(objection) => return Err(objection),
             }
             tokio::time::sleep(ASK_EVERY).await;
         }
@@ -60,12 +63,33 @@ impl Introducing {
     }
 }
 
+/// [`OtherMembers`] over the mesh.
+pub(crate) struct MeshMembers {
+    pub(crate) introducing: Introducing,
+    pub(crate) forwarder: Arc<Forwarder>,
+}
+
+#[async_trait::async_trait]
+impl OtherMembers for MeshMembers {
+    async fn introduce(&self) -> Result<(), Objection> {
+        self.introducing.introduce().await
+    }
+
+    async fn objection(&self) -> Option<Objection> {
+        self.introducing.ask().await
+    }
+
+    async fn routes_known(&self, incarnation: Incarnation) {
+        self.forwarder.begun(incarnation).await;
+    }
+}
+
 /// Answers a node that introduces itself; `None` where this is another request.
-pub(crate) fn answer(calls: &PeerCalls, request: &[u8]) -> Option<Result<Bytes, String>> {
+pub(crate) fn answer(replication: &Replication, request: &[u8]) -> Option<Result<Bytes, String>> {
     let (LIVENESS_FORMAT_VERSION, body) = payload::version(request, LIVENESS_FORMAT_VERSION).ok()? else { return None };
     let judge = || {
         let introduction: Introduction = payload::decode_body(body).map_err(|e| e.to_string())?;
-        let groups = calls.replication()?.groups();
+        let groups = replication.groups();
         let acknowledged = groups.matched_by(introduction.node);
         let applied = groups.cluster().replica().read();
         let heard_ms = |owner| groups.living().heard_ago_ms_at_most(owner);

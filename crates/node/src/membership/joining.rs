@@ -1,9 +1,7 @@
 //! Becoming a member of a cluster that runs: the side of a member that is asked, and what it answers.
 
-use crate::{membership::introduction, peers::calls::PeerCalls};
 use bytes::Bytes;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, Founding, FoundingMember, Hello};
-use rollcall_mesh::JoinHandler;
 use rollcall_raft::{Replication, payload};
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -21,16 +19,10 @@ pub(crate) struct Beginning {
     pub(crate) founding: Founding,
 }
 
-#[async_trait::async_trait]
-impl JoinHandler for PeerCalls {
-    async fn join(&self, request: Bytes) -> Result<Bytes, String> {
-        if let Some(answer) = introduction::answer(self, &request) {
-            return answer;
-        }
-        let hello: Hello = payload::decode(&request).map_err(|e| e.to_string())?;
-        let beginning = admit(self.replication()?, hello).await?;
-        payload::encode(&beginning).map(Bytes::from).map_err(|e| e.to_string())
-    }
+/// Answers a node that asks to become a member.
+pub(crate) async fn answer(replication: &Replication, request: &[u8]) -> Result<Bytes, String> {
+    let hello: Hello = payload::decode(request).map_err(|e| e.to_string())?;
+    payload::encode(&admit(replication, hello).await?).map(Bytes::from).map_err(|e| e.to_string())
 }
 
 async fn admit(replication: &Replication, hello: Hello) -> Result<Beginning, String> {

@@ -6,30 +6,21 @@ use rollcall_cluster::{ClusterOutcome, Condition, ManagedChange};
 use rollcall_contracts::{AskedChange, LeaveError, MemberView, Membership, PartitionView};
 use rollcall_raft::Replication;
 use rollcall_types::{GroupId, NodeId, NodeName};
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Longest wait for the cluster group to decide.
 const LEAVE_WITHIN: Duration = Duration::from_secs(3);
 
-/// [`Membership`] over the replica of the cluster group, once there is one.
+/// [`Membership`] over the replica of the cluster group.
 pub(crate) struct Management {
     node: String,
-    replication: OnceLock<Arc<Replication>>,
+    replication: Arc<Replication>,
 }
 
 impl Management {
     /// Of the node of this name.
-    pub(crate) fn new(node: String) -> Self {
-        Management { node, replication: OnceLock::new() }
-    }
-
-    /// The groups run from now on.
-    pub(crate) fn set(&self, replication: Arc<Replication>) {
-        let _ = self.replication.set(replication);
+    pub(crate) fn new(replication: Arc<Replication>, node: String) -> Self {
+        Management { node, replication }
     }
 }
 
@@ -40,12 +31,11 @@ impl Membership for Management {
     }
 
     fn leader(&self) -> Option<NodeId> {
-        self.replication.get()?.groups().cluster().handle().leader()
+        self.replication.groups().cluster().handle().leader()
     }
 
     fn members(&self) -> Vec<MemberView> {
-        let Some(replication) = self.replication.get() else { return Vec::new() };
-        let groups = replication.groups();
+        let groups = self.replication.groups();
         let voters: BTreeSet<NodeId> = groups.cluster().handle().voter_sets().into_iter().flatten().collect();
         let applied = groups.cluster().replica().read();
         let placement = applied.state.placement();
@@ -65,8 +55,7 @@ impl Membership for Management {
     }
 
     fn partitions(&self) -> Vec<PartitionView> {
-        let Some(replication) = self.replication.get() else { return Vec::new() };
-        let groups = replication.groups();
+        let groups = self.replication.groups();
         let applied = groups.cluster().replica().read();
         let views = applied.state.placement().iter().map(|(partition, replicas)| {
             let handle = groups.handle(GroupId::partition(*partition));
@@ -102,7 +91,7 @@ impl Management {
         source: &str,
         change: impl FnOnce(NodeId) -> ManagedChange,
     ) -> Result<(), LeaveError> {
-        let replication = self.replication.get().ok_or(LeaveError::Unavailable)?;
+        let replication = &self.replication;
         let node = {
             let applied = replication.groups().cluster().replica().read();
             applied.state.member_named(name).map(|(node, _)| node).ok_or(LeaveError::UnknownNode)?

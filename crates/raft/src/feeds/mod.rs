@@ -136,6 +136,7 @@ impl PresenceFeeds for Feeds {
     }
 
     async fn next(&self, after: &[FeedPosition], limit: usize, within: Duration) -> Result<FeedBatch, FeedError> {
+        self.groups.answering().map_err(|_| FeedError::NotReady)?;
         let until = Instant::now() + within;
         let mut told = self.told.subscribe();
         let mut cursors = after.to_vec();
@@ -161,6 +162,9 @@ impl PresenceFeeds for Feeds {
     }
 
     async fn confirm(&self) -> Confirmed {
+        if let Err(error) = self.groups.answering() {
+            return vec![Err(error)];
+        }
         let refused = |why| self.windows.keys().map(|_| Err(why)).collect();
         let (reply, answer) = oneshot::channel();
         match self.asking.try_send(reply) {

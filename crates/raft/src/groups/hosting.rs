@@ -9,47 +9,18 @@ use crate::{
     config::{FEED_AT_FIRST, HOSTING_RETRY},
     groups::{
         Groups, Topology,
-        group::{Group, GroupError, GroupHandle},
+        group::{Group, GroupError},
+        hosted::Hosted,
         housekeeping,
         stores::StartRaft,
     },
     metrics::{Metrics, PARTITION_REPLICAS},
-    replica::{Replica, partition::Partition},
-    writes::proposer::Proposer,
+    replica::partition::Partition,
+    writes::entries,
 };
 use rollcall_types::{GroupId, PartitionId};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-
-/// A replica of a partition on this node, with what runs beside it.
-pub struct Hosted {
-    pub(crate) group: Group<Partition>,
-    pub(crate) proposer: Proposer,
-    tasks: TaskTracker,
-    stop: CancellationToken,
-}
-
-impl Hosted {
-    /// The group, whatever its state.
-    #[must_use]
-    pub fn handle(&self) -> &Arc<GroupHandle> {
-        &self.group.handle
-    }
-
-    /// The partition's state on this node, possibly behind.
-    #[must_use]
-    pub fn replica(&self) -> &Arc<Replica<Partition>> {
-        &self.group.replica
-    }
-
-    /// Ends what runs beside the group, then the group.
-    async fn close(&self) {
-        self.stop.cancel();
-        self.tasks.close();
-        self.tasks.wait().await;
-        self.group.handle.shutdown().await;
-    }
-}
 
 /// Opens and closes replicas.
 pub(crate) struct Hosting {
@@ -69,7 +40,7 @@ impl Hosting {
         let id = GroupId::partition(partition);
         let group = Group::start(id, groups.me(), state, &*self.store, groups.mesh(), groups.config()).await?;
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let (proposer, run) = Proposer::new(
+        let (proposer, run) = entries::proposer(
             Arc::clone(groups),
             Arc::clone(&group.handle),
             Arc::clone(&group.replica),

@@ -8,7 +8,7 @@ use crate::{
     config::{FEED_ROOM_KEPT_MS, FEED_ROOM_SPARE, HOUSEKEEPING_EVERY, HOUSEKEEPING_LIMIT, RESTORED_WILLS_WAIT_MS},
     groups::{
         Groups,
-        hosting::Hosted,
+        hosted::Hosted,
         violations::{ClusterWatch, PartitionWatch},
     },
     metrics::{APPLIED_INDEX, MEMBERS, Metrics, RAFT_LEADER},
@@ -51,6 +51,7 @@ pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationT
     let mut promises = ClusterWatch::default();
     loop {
         changes.borrow_and_update();
+        groups.follow_restore();
         gauges.set(group.handle.is_leader(), group.replica.position().index);
         count_members(&group.replica.read().state);
         promises.look(&group.replica.read(), &group.handle.violations);

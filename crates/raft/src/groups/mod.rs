@@ -1,6 +1,7 @@
 //! All groups of this node, where the others are, and who leads them.
 
 pub(crate) mod group;
+pub(crate) mod hosted;
 pub(crate) mod hosting;
 pub(crate) mod housekeeping;
 pub(crate) mod leadership;
@@ -14,21 +15,21 @@ use crate::{
     config::GroupsConfig,
     groups::{
         group::{Group, GroupError, GroupHandle},
-        hosting::Hosted,
+        hosted::Hosted,
         stores::StartRaft,
     },
     payload::FORMAT_VERSION_READ_BY_ALL,
-    reads::{displaced::HeardEndings, live_nodes::Living},
+    reads::{heard_endings::HeardEndings, live_nodes::Living},
 };
 use arc_swap::ArcSwap;
 use rollcall_cluster::ClusterState;
-use rollcall_contracts::{ConnectionEnding, PeerLinks};
+use rollcall_contracts::{ConnectionEnding, PeerLinks, StatusError};
 use rollcall_types::{ClientId, GroupId, NodeId, NodeName, PartitionId, partition_of};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering},
     },
 };
 
@@ -61,6 +62,10 @@ pub struct Groups {
     mesh: Arc<dyn PeerLinks>,
     living: Living,
     endings: HeardEndings,
+    /// They learn of claims of theirs that others have ended.
+    pub(crate) connections: Arc<dyn ConnectionEnding>,
+    /// A backup is awaited, or is being restored.
+    restoring: AtomicBool,
 }
 
 impl Groups {
@@ -73,12 +78,15 @@ impl Groups {
         topology: Topology,
         store: &dyn StartRaft,
         mesh: Arc<dyn PeerLinks>,
+        connections: Arc<dyn ConnectionEnding>,
         config: GroupsConfig,
     ) -> Result<Arc<Self>, GroupError> {
         let cluster = Group::start(GroupId::CLUSTER, me, ClusterState::default(), store, &mesh, &config).await?;
         let hints = (0..topology.partitions).map(|_| AtomicU64::new(0)).collect();
         Ok(Arc::new(Groups {
             me,
+            connections,
+            restoring: AtomicBool::new(config.await_restore),
             config,
             cluster,
             hosted: ArcSwap::default(),
@@ -127,9 +135,16 @@ impl Groups {
         self.handles().into_iter().filter_map(matched).collect()
     }
 
-    /// The connections of this node: they are told where a question meets a claim of theirs that others have ended.
-    pub fn set_connections(&self, here: Arc<dyn ConnectionEnding>) {
-        self.endings.set_here(here);
+    /// Whether presence queries are answered. Until a restore is complete, a part of the clients may be missing.
+    pub(crate) fn answering(&self) -> Result<(), StatusError> {
+        if self.restoring.load(Ordering::SeqCst) { Err(StatusError::NotReady) } else { Ok(()) }
+    }
+
+    /// Brings [`Self::answering`] up to date with the cluster state.
+    pub(crate) fn follow_restore(&self) {
+        let state = &self.cluster.replica.read().state;
+        let awaits = self.config.await_restore && state.restore().is_none();
+        self.restoring.store(awaits || state.is_restoring(), Ordering::SeqCst);
     }
 
     /// What owners have heard of the ends of their claims.

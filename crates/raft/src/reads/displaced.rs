@@ -4,85 +4,60 @@
 use crate::{config::READ_TRY, groups::Groups};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use prost::Message as _;
-use rollcall_contracts::{ConnectionEnding, EndingKind};
+use rollcall_contracts::{CallError, ConnectionEnding, EndingKind};
 use rollcall_presence::EndedByOther;
 use rollcall_proto::{ClaimEnded, Kind};
-use rollcall_types::{ClientId, Epoch, PartitionId};
-use std::{
-    collections::{BTreeSet, VecDeque},
-    sync::{Arc, OnceLock},
-};
-
-/// Endings that owners are known to have heard of; beyond it the oldest are asked about again.
-const HEARD_MAX: usize = 10_000;
-/// How the wire calls the end by a newer connection, and by a kick.
-const TAKEOVER: u32 = 1;
-const KICKED: u32 = 2;
-
-/// What owners have heard of.
-#[derive(Default)]
-pub(crate) struct HeardEndings {
-    here: OnceLock<Arc<dyn ConnectionEnding>>,
-    heard: Mutex<Heard>,
-}
-
-#[derive(Default)]
-struct Heard {
-    endings: BTreeSet<(PartitionId, Epoch)>,
-    /// The oldest first.
-    order: VecDeque<(PartitionId, Epoch)>,
-}
+use rollcall_types::{ClientId, Epoch, NodeId, PartitionId};
+use std::time::Duration;
 
 /// A claim that was ended by others.
 pub(crate) type Displaced = (ClientId, EndedByOther);
-
-impl HeardEndings {
-    /// The connections of this node.
-    pub(crate) fn set_here(&self, here: Arc<dyn ConnectionEnding>) {
-        let _ = self.here.set(here);
-    }
-
-    pub(crate) fn is_heard(&self, partition: PartitionId, epoch: Epoch) -> bool {
-        self.heard.lock().endings.contains(&(partition, epoch))
-    }
-
-    fn note(&self, partition: PartitionId, epoch: Epoch) {
-        let Heard { endings, order } = &mut *self.heard.lock();
-        if endings.insert((partition, epoch)) {
-            order.push_back((partition, epoch));
-        }
-        if order.len() > HEARD_MAX
-            && let Some(oldest) = order.pop_front()
-        {
-            endings.remove(&oldest);
-        }
-    }
-}
 
 /// Whether all owners have heard of the end of these claims, now that they are asked.
 pub(crate) async fn have_ended(groups: &Groups, partition: PartitionId, displaced: &[Displaced]) -> bool {
     let ask = |(client_id, claim): &Displaced| {
         let (client_id, EndedByOther { epoch, owner, kicked }) = (client_id.clone(), *claim);
         async move {
+            let how = if kicked { EndingKind::Kicked } else { EndingKind::Takeover };
             if owner.node == groups.me() {
-                if let Some(here) = groups.endings().here.get() {
-                    let how = if kicked { EndingKind::Kicked } else { EndingKind::Takeover };
-                    here.claim_ended(&client_id, epoch, how);
-                }
-            } else {
-                let kind = if kicked { KICKED } else { TAKEOVER };
-                let ended = ClaimEnded { client_id: client_id.as_str().to_owned(), epoch: epoch.0, kind };
-                let payload = Bytes::from(ended.encode_to_vec());
-                let call = groups.mesh().call(owner.node, Kind::ClaimEnded as u32, 0, 0, payload, READ_TRY);
-                if call.await.is_err() {
-                    return false;
-                }
+                groups.connections.claim_ended(&client_id, epoch, how);
+            } else if notify(groups, owner.node, &client_id, epoch, how, READ_TRY).await.is_err() {
+                return false;
             }
             groups.endings().note(partition, epoch);
             true
         }
     };
     join_all(displaced.iter().map(ask)).await.into_iter().all(|heard| heard)
+}
+
+/// Tells another node that a claim of its own has ended.
+pub(crate) async fn notify(
+    groups: &Groups,
+    owner: NodeId,
+    client_id: &ClientId,
+    epoch: Epoch,
+    how: EndingKind,
+    within: Duration,
+) -> Result<Bytes, CallError> {
+    let ended = ClaimEnded { client_id: client_id.as_str().to_owned(), epoch: epoch.0, kind: wire_number(how) };
+    groups.mesh().call(owner, Kind::ClaimEnded as u32, 0, 0, ended.encode_to_vec().into(), within).await
+}
+
+/// The other end of [`notify`].
+pub(crate) fn answer_peer(groups: &Groups, ended: &ClaimEnded) -> Result<Bytes, String> {
+    let client_id = ClientId::new(&ended.client_id).map_err(|e| e.to_string())?;
+    let kinds = [EndingKind::Takeover, EndingKind::Kicked, EndingKind::NodeLost];
+    let how = kinds.into_iter().find(|kind| wire_number(*kind) == ended.kind).ok_or("no such ending")?;
+    groups.connections.claim_ended(&client_id, Epoch(ended.epoch), how);
+    Ok(Bytes::new())
+}
+
+fn wire_number(kind: EndingKind) -> u32 {
+    match kind {
+        EndingKind::Takeover => 1,
+        EndingKind::Kicked => 2,
+        EndingKind::NodeLost => 3,
+    }
 }

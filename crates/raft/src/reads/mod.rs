@@ -2,6 +2,7 @@
 
 pub(crate) mod batch_pacing;
 pub(crate) mod displaced;
+pub(crate) mod heard_endings;
 pub(crate) mod live_nodes;
 pub(crate) mod presence_reads;
 pub(crate) mod queries;

@@ -61,6 +61,50 @@ impl Queries {
     fn node_named(&self, name: &NodeName) -> Option<NodeId> {
         self.groups.topology().names.iter().find(|(_, known)| *known == name).map(|(node, _)| *node)
     }
+
+    /// A page of clients, also while a restore is awaited.
+    ///
+    /// # Errors
+    /// See [`StatusError`].
+    pub async fn clients_on_record(&self, question: ClientsQuestion) -> Result<ClientsPage, StatusError> {
+        let limit = question.limit.clamp(1, CLIENTS_PER_PAGE_MAX);
+        let node = match &question.node {
+            // Nobody is online on a node that is not there.
+            Some(name) => match self.node_named(name) {
+                Some(node) => Some(node),
+                None => return Ok(ClientsPage::default()),
+            },
+            None => None,
+        };
+        let filter = ClientFilter {
+            prefix: question.prefix,
+            node,
+            username: question.username,
+            online: question.online,
+            since: question.since,
+        };
+        let count = self.groups.topology().partitions;
+        let share = share_of_page(limit, usize::from(count));
+        let look = Look::Page { filter, from: question.from, limit: u32::try_from(share).unwrap_or(u32::MAX) };
+        let partitions = (0..count).map(PartitionId);
+        let looks = partitions.map(|partition| (partition, look.clone())).collect();
+        let seen = apart(ask_each(self.reads.clone(), looks)).await?;
+        let mut parts = Vec::with_capacity(seen.len());
+        let mut read_at = BTreeMap::new();
+        for (partition, Seen { index, what }) in seen {
+            let SeenWhat::Page(part) = what else { return Err(StatusError::NoQuorum) };
+            read_at.insert(partition, index);
+            parts.push(part);
+        }
+        let page = ClientPage::merged(parts, limit);
+        let listed = |facts: ClientFacts| {
+            let partition = self.groups.partition_of(&facts.client_id);
+            let last_end = facts.offline();
+            Some(ListedClient { index: *read_at.get(&partition)?, partition, client: self.known(facts, last_end) })
+        };
+        let clients = page.clients.into_iter().map(listed).collect::<Option<_>>().ok_or(StatusError::NoQuorum)?;
+        Ok(ClientsPage { clients, next: page.next })
+    }
 }
 
 /// How many clients each partition is asked for, so that together they give a page of so many. The hash spreads ids evenly: five
@@ -134,6 +178,7 @@ fn in_order(
 #[async_trait]
 impl PresenceQueries for Queries {
     async fn statuses(&self, client_ids: Vec<ClientId>) -> Result<Vec<StatusAnswer>, StatusError> {
+        self.groups.answering()?;
         if client_ids.len() > BATCH_IDS_MAX {
             return Err(StatusError::Busy);
         }
@@ -153,6 +198,7 @@ impl PresenceQueries for Queries {
     }
 
     async fn presence(&self, client_id: ClientId) -> Result<PresenceAnswer, StatusError> {
+        self.groups.answering()?;
         let partition = self.groups.partition_of(&client_id);
         let seen = self.reads.ask(partition, Look::Client(client_id)).await?;
         let SeenWhat::Client(client) = seen.what else { return Err(StatusError::NoQuorum) };
@@ -162,6 +208,7 @@ impl PresenceQueries for Queries {
     }
 
     async fn will(&self, client_id: ClientId) -> Result<Option<OwedWill>, StatusError> {
+        self.groups.answering()?;
         let partition = self.groups.partition_of(&client_id);
         let seen = self.reads.ask(partition, Look::Will(client_id)).await?;
         let SeenWhat::Will(will) = seen.what else { return Err(StatusError::NoQuorum) };
@@ -169,43 +216,8 @@ impl PresenceQueries for Queries {
     }
 
     async fn clients(&self, question: ClientsQuestion) -> Result<ClientsPage, StatusError> {
-        let limit = question.limit.clamp(1, CLIENTS_PER_PAGE_MAX);
-        let node = match &question.node {
-            // Nobody is online on a node that is not there.
-            Some(name) => match self.node_named(name) {
-                Some(node) => Some(node),
-                None => return Ok(ClientsPage::default()),
-            },
-            None => None,
-        };
-        let filter = ClientFilter {
-            prefix: question.prefix,
-            node,
-            username: question.username,
-            online: question.online,
-            since: question.since,
-        };
-        let count = self.groups.topology().partitions;
-        let share = share_of_page(limit, usize::from(count));
-        let look = Look::Page { filter, from: question.from, limit: u32::try_from(share).unwrap_or(u32::MAX) };
-        let partitions = (0..count).map(PartitionId);
-        let looks = partitions.map(|partition| (partition, look.clone())).collect();
-        let seen = apart(ask_each(self.reads.clone(), looks)).await?;
-        let mut parts = Vec::with_capacity(seen.len());
-        let mut read_at = BTreeMap::new();
-        for (partition, Seen { index, what }) in seen {
-            let SeenWhat::Page(part) = what else { return Err(StatusError::NoQuorum) };
-            read_at.insert(partition, index);
-            parts.push(part);
-        }
-        let page = ClientPage::merged(parts, limit);
-        let listed = |facts: ClientFacts| {
-            let partition = self.groups.partition_of(&facts.client_id);
-            let last_end = facts.offline();
-            Some(ListedClient { index: *read_at.get(&partition)?, partition, client: self.known(facts, last_end) })
-        };
-        let clients = page.clients.into_iter().map(listed).collect::<Option<_>>().ok_or(StatusError::NoQuorum)?;
-        Ok(ClientsPage { clients, next: page.next })
+        self.groups.answering()?;
+        self.clients_on_record(question).await
     }
 
     async fn status_when(
@@ -214,6 +226,7 @@ impl PresenceQueries for Queries {
         online: bool,
         within: Duration,
     ) -> Result<StatusAnswer, StatusError> {
+        self.groups.answering()?;
         let until = Instant::now() + within;
         // Entered before the first look: what changes after that look wakes.
         let mut waiting = self.waiters.enter(&client_id);

@@ -4,7 +4,7 @@
 
 use crate::{
     config::{QUESTIONS_PER_ROUND_MAX, QUESTIONS_WAITING_MAX, READ_TRY, RETRY_PAUSE},
-    groups::{Groups, hosting::Hosted},
+    groups::{Groups, hosted::Hosted},
     metrics::Metrics,
     reads::{
         batch_pacing::BatchPacing,

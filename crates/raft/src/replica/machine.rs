@@ -97,7 +97,10 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 }
 
 /// Away from the tasks, since it takes as long as the state is large.
-pub(crate) async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+///
+/// # Errors
+/// When the work panics.
+pub async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     #[cfg(feature = "simulation")]
     if rollcall_storage::simulation::now_ms().is_some() {
         // A thread of its own would run at a moment that no seed decides.

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster_client;
 pub(crate) mod encoded_size;
+pub(crate) mod entries;
 pub(crate) mod operations;
 pub(crate) mod presence_client;
 pub(crate) mod proposer;

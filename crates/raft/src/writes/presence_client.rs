@@ -2,9 +2,9 @@
 //! questions at any time.
 
 use crate::{
-    config::OPERATION_BYTES_MAX,
+    config::{NOTIFY_WITHIN, NOTIFYING_MAX, OPERATION_BYTES_MAX},
     groups::Groups,
-    reads::reader::Reader,
+    reads::{displaced::notify, reader::Reader},
     writes::{
         encoded_size::claim_bytes,
         operations::{GUARDED_CLAIMS, OperationQueue, Outstanding, Queued},
@@ -13,9 +13,10 @@ use crate::{
 use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use rollcall_contracts::{
-    ClaimError, ClaimGranted, ClaimKnown, PresenceStore, Recorded, StatusAnswer, StatusError, StatusInbox, trace,
+    ClaimError, ClaimGranted, ClaimKnown, EndingKind, PresenceStore, Recorded, StatusAnswer, StatusError, StatusInbox,
+    trace,
 };
-use rollcall_presence::ClaimDetails;
+use rollcall_presence::{ClaimDetails, Displaced};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, Owner, PartitionId};
 use std::{
     sync::Arc,
@@ -29,6 +30,7 @@ pub struct PresenceClient {
     groups: Arc<Groups>,
     reader: Arc<Reader>,
     serving: ArcSwapOption<Serving>,
+    notifying: TaskTracker,
 }
 
 /// The queues of the incarnation that serves now.
@@ -41,7 +43,7 @@ struct Serving {
 
 impl PresenceClient {
     pub(crate) fn new(groups: Arc<Groups>, reader: Arc<Reader>) -> Self {
-        PresenceClient { groups, reader, serving: ArcSwapOption::empty() }
+        PresenceClient { groups, reader, serving: ArcSwapOption::empty(), notifying: TaskTracker::new() }
     }
 
     /// Begins to serve as this incarnation: numbers start at 1 on every partition.
@@ -74,6 +76,27 @@ impl PresenceClient {
             serving.stop.cancel();
             serving.tasks.wait().await;
         }
+    }
+
+    pub(crate) async fn shutdown(&self) {
+        self.notifying.close();
+        self.notifying.wait().await;
+        self.end().await;
+    }
+
+    /// A displaced owner on another node hangs up sooner than its feed would make it.
+    fn notify_displaced(&self, client_id: ClientId, granted: &ClaimGranted) {
+        let Some(Displaced { owner, epoch }) = granted.displaced else { return };
+        if owner.node == self.groups.me() || self.notifying.len() >= NOTIFYING_MAX {
+            return;
+        }
+        let groups = Arc::clone(&self.groups);
+        self.notifying.spawn(async move {
+            let notified = notify(&groups, owner.node, &client_id, epoch, EndingKind::Takeover, NOTIFY_WITHIN).await;
+            if let Err(error) = notified {
+                tracing::debug!(node = %owner.node, %error, "a displaced owner learns it from the feed only");
+            }
+        });
     }
 
     /// Queues what is to stand on record.
@@ -120,7 +143,7 @@ impl PresenceStore for PresenceClient {
         let client_id = details.client_id.clone();
         self.enter(&client_id, Queued::Claim(Box::new(details), reply, trace::present()))?;
         match tokio::time::timeout(self.groups.config().claim_deadline, answer).await {
-            Ok(Ok(result)) => result,
+            Ok(Ok(result)) => result.inspect(|granted| self.notify_displaced(client_id, granted)),
             Ok(Err(_)) => Err(ClaimError::NotServing),
             // The answer finds nobody waiting: the queue then releases the claim by itself.
             Err(_) => Err(ClaimError::Unavailable),
@@ -178,10 +201,12 @@ impl PresenceStore for PresenceClient {
     }
 
     async fn status(&self, client_id: ClientId) -> Result<StatusAnswer, StatusError> {
+        self.groups.answering()?;
         self.reader.status(client_id).await
     }
 
     fn ask(&self, client_id: &ClientId, ticket: u64, inbox: &Arc<dyn StatusInbox>) -> Option<Instant> {
+        self.groups.answering().ok()?;
         Some(self.reader.ask_into(client_id, ticket, inbox).into_std())
     }
 

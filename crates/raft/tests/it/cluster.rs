@@ -3,14 +3,14 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_cluster::planner;
-use rollcall_contracts::{PeerCall, PeerHandler, PresenceStore as _};
-use rollcall_mesh::{HelloSource, Mesh, MeshConfig, SnapshotHandler};
+use rollcall_contracts::{ConnectionEnding, EndingKind, PeerCall, PeerHandler, PresenceStore as _};
+use rollcall_mesh::{HelloSource, Mesh, MeshConfig};
 use rollcall_presence::ClaimDetails;
 use rollcall_proto::Kind;
 use rollcall_raft::{GroupsConfig, Replication, Topology};
 use rollcall_retained::RetainedLimits;
 use rollcall_storage::{DataDirectory, Store, StoreConfig};
-use rollcall_types::{ClientId, GroupId, Incarnation, NodeId, NodeName, Owner, Protocol};
+use rollcall_types::{ClientId, Epoch, GroupId, Incarnation, NodeId, NodeName, Owner, Protocol};
 use std::{
     collections::BTreeMap,
     net::TcpListener,
@@ -35,13 +35,16 @@ impl PeerHandler for Calls {
         let kind = Kind::try_from(i32::try_from(call.kind).unwrap()).unwrap();
         replication.answer_peer(kind, call).await
     }
-}
 
-#[async_trait]
-impl SnapshotHandler for Calls {
     async fn install_snapshot(&self, _from: NodeId, group: u32, head: Bytes, data: Bytes) -> Result<Bytes, String> {
         self.0.get().ok_or("starting")?.answer_snapshot(group, &head, data).await
     }
+}
+
+struct NoConnections;
+
+impl ConnectionEnding for NoConnections {
+    fn claim_ended(&self, _: &ClientId, _: Epoch, _: EndingKind) {}
 }
 
 struct NoHello;
@@ -150,14 +153,15 @@ async fn node(
     let name = topology.names[&me].clone();
     let config = MeshConfig::new(listener, addresses[&me].clone(), "test".to_owned(), name);
     let mesh = Arc::new(Mesh::start(config, calls.clone(), Arc::new(NoHello)).unwrap());
-    mesh.set_snapshot_handler(calls.clone());
     mesh.identify(me, "test-cluster".to_owned());
     let mut peers = addresses.clone();
     peers.remove(&me);
     mesh.set_peers(peers);
     let config = GroupsConfig { retained: RETAINED_LIMITS, ..GroupsConfig::default() };
     let replication =
-        Replication::start(me, topology.clone(), store.clone().into(), mesh.clone(), config).await.unwrap();
+        Replication::start(me, topology.clone(), store.clone().into(), mesh.clone(), Arc::new(NoConnections), config)
+            .await
+            .unwrap();
     let _ = calls.0.set(Arc::clone(&replication));
     TestNode { replication, mesh, store, _folder: folder }
 }

@@ -198,7 +198,7 @@ impl Process {
         Some(held)
     }
 
-    /// A displaced owner elsewhere is told at once; it learns it from the feed anyway (`crates/node/src/late_presence.rs`).
+    /// A displaced owner elsewhere is told at once; it learns it from the feed anyway (`crates/raft/src/writes/presence_client.rs`).
     fn tell(self: &Rc<Self>, client_id: &ClientId, displaced: Option<Displaced>) {
         let Some(Displaced { owner, epoch }) = displaced.filter(|displaced| displaced.owner.node != self.me) else {
             return;

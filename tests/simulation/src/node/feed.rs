@@ -1,5 +1,5 @@
 //! Follows every partition's feed from a cursor of this node's own, hangs up on displaced and kicked epochs, and delivers
-//! due wills (`crates/raft/src/feeds/follower.rs`, `crates/node/src/events/feed_reader.rs`).
+//! due wills (`crates/raft/src/feeds/follower.rs`, `crates/serving/src/events/feed_reader.rs`).
 
 use super::{Process, RETRY_PAUSE_MS};
 use crate::broken::Broken;

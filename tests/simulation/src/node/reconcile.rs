@@ -1,4 +1,4 @@
-//! Sockets against claims, again and again (`crates/node/src/reconcile.rs`, `crates/broker/src/reconcile.rs`).
+//! Sockets against claims, again and again (`crates/serving/src/reconcile.rs`, `crates/broker/src/reconcile.rs`).
 
 use super::{Process, connection::Connection};
 use rollcall_session::Order;

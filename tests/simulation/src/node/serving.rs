@@ -1,4 +1,4 @@
-//! The serving terms of a node: one incarnation after the other (`crates/node/src/serving.rs`).
+//! The serving terms of a node: one incarnation after the other (`crates/serving/src/terms.rs`).
 
 use super::{Process, lease::LeaseEnd};
 use crate::{broken::Broken, world::World};

@@ -4,7 +4,7 @@ use crate::{
     fakes::FakeBoard,
     world::{World, poll, requested},
 };
-use rollcall_broker::{BrokerConfig, HeldClaim, LaterAnswers, Subscribed};
+use rollcall_broker::{BrokerConfig, Extensions, HeldClaim, LaterAnswers, Subscribed};
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer, UnsubscribeAnswer};
 use rollcall_types::{DisconnectReason, QoS};
 use std::{
@@ -13,9 +13,8 @@ use std::{
 };
 
 fn with_board(config: BrokerConfig) -> (World, Arc<FakeBoard>) {
-    let (world, board) = (World::new(config), Arc::new(FakeBoard::default()));
-    world.broker.set_routes(board.clone());
-    (world, board)
+    let board = Arc::new(FakeBoard::default());
+    (World::extended(config, Extensions { routes: Some(board.clone()), ..Extensions::default() }), board)
 }
 
 fn later(world: &World, held: &HeldClaim, filters: &[&str]) -> LaterAnswers {

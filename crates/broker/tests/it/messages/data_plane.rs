@@ -4,7 +4,7 @@ use crate::{
     fakes::{FakeOwners, FakeRetained},
     world::{World, arrived, deliveries, id, message, message_at, next, poll},
 };
-use rollcall_broker::ToConnection;
+use rollcall_broker::{Extensions, ToConnection};
 use rollcall_contracts::{
     Account, CallError, ClaimError, DataPlane as _, HttpPublisher, KeepAliveError, PublishError, PublishTaken,
     QueryRefusal, RetainError, Role, StatusAnswer, StatusError,
@@ -84,9 +84,8 @@ async fn what_is_not_admitted_reaches_nobody_and_a_forbidden_topic_costs_nothing
 
 #[tokio::test]
 async fn a_retained_message_is_committed_before_anybody_gets_it_whatever_its_qos() {
-    let world = World::default();
     let store = Arc::new(FakeRetained::default());
-    world.broker.set_retained(store.clone());
+    let world = World::with(Extensions { retained: Some(store.clone()), ..Extensions::default() });
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
@@ -110,11 +109,10 @@ async fn a_retained_message_is_committed_before_anybody_gets_it_whatever_its_qos
 
 #[tokio::test]
 async fn a_publisher_that_hangs_up_stops_no_message_that_is_under_way() {
-    let world = World::default();
+    let store = Arc::new(FakeRetained::default());
+    let world = World::with(Extensions { retained: Some(store.clone()), ..Extensions::default() });
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
-    let store = Arc::new(FakeRetained::default());
-    world.broker.set_retained(store.clone());
     let retained = Message { retain: true, ..Message::clone(&message_at("t", QoS::AtLeastOnce)) };
     let mut publishing = Box::pin(world.broker.clone().publish(from(), retained));
     assert!(poll(&mut publishing).is_pending());
@@ -125,9 +123,8 @@ async fn a_publisher_that_hangs_up_stops_no_message_that_is_under_way() {
 
 #[tokio::test]
 async fn a_message_for_one_client_goes_to_its_connection_or_its_node() {
-    let world = World::default();
     let owners = Arc::new(FakeOwners::default());
-    world.broker.set_owner_links(owners.clone());
+    let world = World::with(Extensions { owners: Some(owners.clone()), ..Extensions::default() });
     let b = world.connect("b").await;
     *world.store.status.lock().unwrap() = Some(Ok(status(true, b.connection().epoch().0, "here")));
     assert_eq!(publish(&world, &message("x/p2p/b")).await, Ok(PublishTaken { matched: true }));
@@ -189,9 +186,8 @@ async fn a_connection_without_a_keep_alive_is_given_none() {
 
 #[tokio::test]
 async fn the_owner_on_another_node_is_asked_for_the_epoch_that_holds() {
-    let world = World::default();
     let owners = Arc::new(FakeOwners::default());
-    world.broker.set_owner_links(owners.clone());
+    let world = World::with(Extensions { owners: Some(owners.clone()), ..Extensions::default() });
     *world.store.status.lock().unwrap() = Some(Ok(status(true, 40, "n2")));
     assert_eq!(world.broker.change_keep_alive(&id("a"), 120).await, Ok(()));
     assert_eq!(*owners.sent.lock().unwrap(), [("n2".to_owned(), "a".to_owned(), Epoch(40))]);

@@ -4,6 +4,7 @@ use crate::{
     fakes::FakeOwners,
     world::{World, deliveries, id, message},
 };
+use rollcall_broker::Extensions;
 use rollcall_contracts::{CallError, StatusAnswer, StatusError};
 use rollcall_session::PublishVerdict;
 use rollcall_types::{Epoch, LogIndex, NodeName, PartitionId};
@@ -55,10 +56,9 @@ async fn what_another_node_sends_again_under_its_number_is_delivered_once() {
 
 #[tokio::test]
 async fn a_client_elsewhere_gets_it_through_its_node_and_one_that_is_offline_not_at_all() {
-    let world = World::default();
-    let b = world.connect("b").await;
     let owners = Arc::new(FakeOwners::default());
-    world.broker.set_owner_links(owners.clone());
+    let world = World::with(Extensions { owners: Some(owners.clone()), ..Extensions::default() });
+    let b = world.connect("b").await;
     let to_far = message("x/p2p/far/away");
     *world.store.status.lock().unwrap() = Some(Ok(status(true, 40, "n2")));
     let verdict = world.broker.publish(b.connection(), &to_far).verdict().await;

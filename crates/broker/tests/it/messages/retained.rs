@@ -4,7 +4,7 @@ use crate::{
     fakes::FakeRetained,
     world::{World, arrived, message, topics},
 };
-use rollcall_broker::{BrokerConfig, Published};
+use rollcall_broker::{BrokerConfig, Extensions, Published};
 use rollcall_contracts::{ConnectionEnding, DeliveryTarget, EndingKind, RetainError};
 use rollcall_session::{Delivery, PublishVerdict};
 use rollcall_types::{Message, QoS};
@@ -24,9 +24,8 @@ struct Serving {
 
 impl Serving {
     fn new(config: BrokerConfig) -> Self {
-        let world = World::new(config);
         let store = Arc::new(FakeRetained::default());
-        world.broker.set_retained(store.clone());
+        let world = World::extended(config, Extensions { retained: Some(store.clone()), ..Extensions::default() });
         let mut serving = JoinSet::new();
         serving.spawn(world.broker.clone().answer_retained());
         Serving { world, store, _serving: serving }

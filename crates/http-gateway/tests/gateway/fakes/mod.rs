@@ -23,7 +23,7 @@ use rollcall_contracts::{
     HeldSubscription, InterestPage, InterestQuestion, KeepAliveError, KnownClient, PublishError, PublishTaken,
     QueryRefusal, ReadinessReport, Role, StatusAnswer, StatusError,
 };
-use rollcall_http_gateway::{Dependencies, Gateway, GatewayConfig, Listen};
+use rollcall_http_gateway::{Dependencies, Gateway, GatewayConfig, GatewayError, Listen, Probes};
 use rollcall_presence::OwedWill;
 use rollcall_types::{Epoch, LogIndex, Message, NodeName, PartitionId};
 use std::{
@@ -219,8 +219,16 @@ pub(crate) struct Running {
 static RECORDER: LazyLock<PrometheusHandle> =
     LazyLock::new(|| PrometheusBuilder::new().install_recorder().expect("no other recorder is installed"));
 
-pub(crate) fn parts(world: &Arc<World>, runtime: &Runtime) -> Dependencies {
+pub(crate) fn launch(config: GatewayConfig, world: &Arc<World>, runtime: &Runtime) -> Result<Gateway, GatewayError> {
+    Gateway::start(config, probes(world), Arc::new(parts(world, runtime).into()))
+}
+
+pub(crate) fn probes(world: &Arc<World>) -> Probes {
     LazyLock::force(&RECORDER);
+    Probes { readiness: Arc::new(Fake(Arc::clone(world))), metrics: Arc::new(|| RECORDER.render()) }
+}
+
+pub(crate) fn parts(world: &Arc<World>, runtime: &Runtime) -> Dependencies {
     let fake = Arc::new(Fake(Arc::clone(world)));
     Dependencies {
         presence: fake.clone(),
@@ -243,8 +251,6 @@ pub(crate) fn parts(world: &Arc<World>, runtime: &Runtime) -> Dependencies {
             ConfiguredAuthenticator { name: "users", kind: "password", asked: None },
         ]
         .into(),
-        readiness: fake,
-        metrics: Arc::new(|| RECORDER.render()),
         runtime: runtime.handle().clone(),
     }
 }
@@ -263,7 +269,7 @@ pub(crate) fn start_with(config: GatewayConfig) -> Running {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let world = World::new();
     let config = GatewayConfig { http: loopback(), admin: loopback(), workers: 2, ..config };
-    let gateway = Gateway::start(config, parts(&world, &runtime)).unwrap();
+    let gateway = launch(config, &world, &runtime).unwrap();
     Running { world, gateway, runtime }
 }
 

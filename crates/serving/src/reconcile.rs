@@ -8,7 +8,7 @@
 use futures_util::future::join_all;
 use rollcall_broker::Broker;
 use rollcall_contracts::PresenceStore as _;
-use rollcall_raft::Replication;
+use rollcall_raft::{Replication, beside};
 use rollcall_types::{ClientId, Epoch, Owner, PartitionId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::Notify;
@@ -30,23 +30,20 @@ pub(crate) async fn run(
 ) {
     loop {
         tokio::select! {
+            biased;
             () = tokio::time::sleep(lease / ROUNDS_PER_LEASE) => {}
             () = asked.notified() => {}
         }
         let asked_about = Arc::clone(&broker);
-        let Some(held) = beside(move || asked_about.held()).await else { continue };
+        let Ok(held) = beside(move || asked_about.held()).await else { continue };
         let Some(claims) = claims(&replication, owner, &held).await else { continue };
         let compared = Arc::clone(&broker);
-        if let Some(found) = beside(move || compared.reconcile(claims)).await
+        if let Ok(found) = beside(move || compared.reconcile(claims)).await
             && found.mismatched > 0
         {
             tracing::debug!(?found, "sockets and claims differ");
         }
     }
-}
-
-async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    tokio::task::spawn_blocking(work).await.ok()
 }
 
 /// The claims of this incarnation at a read point taken after the call; `None` when that cannot be known now.
@@ -75,7 +72,7 @@ async fn claims(replication: &Replication, owner: Owner, held: &[(ClientId, Epoc
                 after = last;
             }
         });
-        claims.extend(found.await?);
+        claims.extend(found.await.ok()?);
     }
     // Partitions that are not answered from here: each socket is asked about.
     let name = groups.name_of(owner.node);

@@ -10,11 +10,7 @@ use rollcall_contracts::{ClientEvent, EventKind, MissingEvents};
 use rollcall_presence::FeedEntry;
 use rollcall_raft::{FeedRead, Groups, read_feed};
 use rollcall_types::{FeedPosition, PartitionId};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -38,7 +34,7 @@ pub(crate) struct EventFeeds {
     broker: Arc<Broker>,
     groups: Arc<Groups>,
     /// How far the follower of each feed has come; `None` before it began.
-    followed: OnceLock<BTreeMap<PartitionId, watch::Sender<Option<Followed>>>>,
+    followed: BTreeMap<PartitionId, watch::Sender<Option<Followed>>>,
     /// How far events were told, for sessions that move.
     pub(crate) marks: Arc<EventMarks>,
 }
@@ -80,28 +76,23 @@ impl Patience {
 }
 
 impl EventFeeds {
-    pub(crate) fn new(broker: Arc<Broker>, groups: Arc<Groups>) -> Self {
+    pub(crate) fn new(broker: Arc<Broker>, groups: Arc<Groups>, marks: Arc<EventMarks>) -> Self {
         metrics::describe_counter!(
             MISSED,
             metrics::Unit::Count,
             "times that events were no longer kept when this node came to read them for its subscribers"
         );
         metrics::counter!(MISSED).increment(0);
-        EventFeeds { broker, groups, followed: OnceLock::new(), marks: Arc::default() }
-    }
-
-    fn all(&self) -> &BTreeMap<PartitionId, watch::Sender<Option<Followed>>> {
-        self.followed.get_or_init(|| {
-            let partitions = 0..self.groups.topology().partitions;
-            partitions.map(|partition| (PartitionId(partition), watch::Sender::new(None))).collect()
-        })
+        let partitions = (0..groups.topology().partitions).map(PartitionId);
+        let followed = partitions.map(|partition| (partition, watch::Sender::new(None))).collect();
+        EventFeeds { broker, groups, followed, marks }
     }
 
     /// The follower of this feed has come so far. Never blocks.
     pub(crate) fn reached(&self, partition: PartitionId, position: FeedPosition) {
         // First, so that nobody can pass over what is not noted.
         self.marks.reached(partition, position);
-        let Some(followed) = self.all().get(&partition) else { return };
+        let Some(followed) = self.followed.get(&partition) else { return };
         let from = followed.borrow().map(|followed| followed.from);
         if from.is_none() && self.is_wanted() {
             // Nobody could be asked for this feed when the first clients were let in.
@@ -114,7 +105,7 @@ impl EventFeeds {
     /// that nobody can be asked for is not waited for long, and its subscribers are told that something is missing.
     pub(crate) async fn began(&self) {
         let all = async {
-            for followed in self.all().values() {
+            for followed in self.followed.values() {
                 let _ = followed.subscribe().wait_for(Option::is_some).await;
             }
         };
@@ -126,7 +117,7 @@ impl EventFeeds {
     /// Tells events until stopped. Somebody must own it.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut partitions = JoinSet::new();
-        for (partition, followed) in self.all() {
+        for (partition, followed) in &self.followed {
             partitions.spawn(Arc::clone(&self).follow(*partition, followed.subscribe()));
         }
         stop.cancelled().await;

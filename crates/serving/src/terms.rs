@@ -4,30 +4,23 @@
 //! acknowledged and the feeds are followed, and ends with the lease: then every socket is closed at once, and the node registers anew.
 
 use crate::{
-    errors::StartError,
-    events::feeds::EventFeeds,
-    membership::{
-        introduction::Introducing,
-        members::{self, Rest},
-    },
-    quota::rate_share::NodeQuota,
-    readiness::NodeReadiness,
+    error::ServeError,
+    member::Member,
     reconcile,
+    standing::{self, Rest},
 };
-use rollcall_broker::Broker;
-use rollcall_cluster::{
-    ClusterChange, ClusterOutcome, ClusterRefusal, DirectoryId, LeaseTerms, LivenessChange, NodeAddresses, Objection,
-    Registration,
-};
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, LivenessChange, Objection, Registration};
 use rollcall_contracts::QuotaShare as _;
-use rollcall_controller::{LeaseEnd, LeaseManager, LeaseRenewal, NodeLeaseGate, renew_lease};
-use rollcall_forwarding::Forwarder;
-use rollcall_mqtt_listener::{ListenerConfig, MqttListeners, StartError as ListenError};
-use rollcall_raft::Replication;
+use rollcall_controller::{LeaseEnd, LeaseRenewal, renew_lease};
 use rollcall_session::Order;
 use rollcall_types::{DisconnectReason, Incarnation, NodeId, Owner};
-use std::{sync::Arc, time::Duration};
-use tokio::sync::{Notify, watch};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// How often a node that leaves asks the others whether it is gone.
@@ -46,44 +39,63 @@ const LISTEN_TRIES: u32 = 20;
 /// Longest wait for the sockets of a lost lease to close.
 const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 
-/// What a term needs.
-pub(crate) struct Serving {
-    pub(crate) replication: Arc<Replication>,
-    pub(crate) leases: Arc<LeaseManager>,
-    pub(crate) gate: Arc<NodeLeaseGate>,
-    pub(crate) quota: Arc<NodeQuota>,
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) forwarder: Arc<Forwarder>,
-    pub(crate) readiness: Arc<NodeReadiness>,
-    pub(crate) listeners: ListenerConfig,
-    pub(crate) directory: DirectoryId,
-    pub(crate) addresses: NodeAddresses,
-    /// As this node's file says; the cluster may say otherwise.
-    pub(crate) configured_lease: LeaseTerms,
-    pub(crate) introducing: Introducing,
-    /// Nobody is served before a backup is restored.
-    pub(crate) await_restore: bool,
-    pub(crate) drain_budget: Duration,
-    pub(crate) reconcile: Arc<Notify>,
-    pub(crate) events: Arc<EventFeeds>,
-    /// Said to readers of streams: go to another node.
-    pub(crate) leaving: Arc<watch::Sender<bool>>,
+/// The sockets on which clients come in.
+#[async_trait]
+pub trait Listeners: Send + Sync {
+    /// Accepts clients from now on, or says why it cannot.
+    async fn open(&mut self) -> Result<(), String>;
+
+    /// Accepts no more until it is opened again. Open connections stay.
+    async fn close(&mut self);
+
+    /// Ends for good.
+    async fn shutdown(&mut self);
 }
 
-impl Serving {
+/// The other members, apart from the groups.
+#[async_trait]
+pub trait OtherMembers: Send + Sync {
+    /// Returns once none of them objects to this process, or with an objection that lasts.
+    async fn introduce(&self) -> Result<(), Objection>;
+
+    /// What they object now.
+    async fn objection(&self) -> Option<Objection>;
+
+    /// Waits until messages go where the clients of this incarnation want them.
+    async fn routes_known(&self, incarnation: Incarnation);
+}
+
+/// A member that serves.
+pub struct Serving<'a> {
+    /// Who serves.
+    pub member: &'a Member,
+    /// Whom it asks before it does.
+    pub others: &'a dyn OtherMembers,
+    /// Turns `true` while readers of streams are to go to another node.
+    pub leaving: &'a watch::Sender<bool>,
+}
+
+impl<'a> Serving<'a> {
     /// Serves term after term until told to stop, or to leave; then drains. While the cluster wants it drained it serves
     /// nobody, and has no incarnation.
     ///
     /// # Errors
     /// When the cluster counts this node no more.
-    pub(crate) async fn run(self, stop: CancellationToken) -> Result<(), StartError> {
-        let mut listeners = None;
+    pub fn run(
+        self,
+        listeners: &'a mut dyn Listeners,
+        stop: CancellationToken,
+    ) -> BoxFuture<'a, Result<(), ServeError>> {
+        Box::pin(self.serve(listeners, stop))
+    }
+
+    async fn serve(self, listeners: &mut dyn Listeners, stop: CancellationToken) -> Result<(), ServeError> {
         let quit = stop.child_token();
         let mut result = Ok(());
         let mut served = false;
-        let mut unopened = 0;
+        let (mut has_listened, mut unopened) = (false, 0);
         let leaving = async {
-            members::told_to_leave(&self.replication).await;
+            standing::leave_wanted(&self.member.replication).await;
             tracing::info!("this node is to leave: its clients are asked to go elsewhere");
             self.leaving.send_replace(true);
             quit.cancel();
@@ -91,22 +103,22 @@ impl Serving {
         };
         let serving = async {
             while !quit.is_cancelled() {
-                if let Some(rest) = Rest::known(&self.replication, self.await_restore) {
+                if let Some(rest) = Rest::known(&self.member.replication) {
                     tracing::info!(why = rest.sentence(), "this node serves nobody for now");
                     tokio::select! {
                         biased;
                         () = quit.cancelled() => break,
-                        () = members::told_to_rest(&self.replication, self.await_restore, false) => {}
+                        () = standing::rest_wanted(&self.member.replication, false) => {}
                     }
                 }
                 // Also where it was taken back before its last client had gone.
-                if self.broker.is_draining() {
-                    self.broker.serve_again();
+                if self.member.broker.is_draining() {
+                    self.member.broker.serve_again();
                     self.leaving.send_replace(false);
                 }
                 let registered = tokio::select! {
                     biased;
-                    () = members::told_to_rest(&self.replication, self.await_restore, true) => continue,
+                    () = standing::rest_wanted(&self.member.replication, true) => continue,
                     registered = self.register(&quit) => registered,
                 };
                 let incarnation = match registered {
@@ -115,16 +127,16 @@ impl Serving {
                     Err(error) => return Err(error),
                 };
                 served = true;
-                let owner = Owner { node: self.replication.groups().me(), incarnation };
+                let owner = Owner { node: self.member.replication.groups().me(), incarnation };
                 tracing::info!(%incarnation, "a serving term begins");
-                self.broker.end_earlier_sessions(incarnation).await;
-                let end = self.term(owner, &mut listeners, &quit).await;
-                self.quota.revoke();
-                self.readiness.serving(false);
-                if let (None, Some(why)) = (&listeners, self.readiness.why_not_listening()) {
+                self.member.broker.end_earlier_sessions(incarnation).await;
+                let end = self.term(owner, listeners, &mut has_listened, &quit).await;
+                self.member.quota.revoke();
+                self.member.serving.store(false, Ordering::SeqCst);
+                if let (false, Some(why)) = (has_listened, self.member.not_listening.lock().clone()) {
                     unopened += 1;
                     if unopened >= LISTEN_TRIES {
-                        return Err(StartError::Listen(why));
+                        return Err(ServeError::Listen(why));
                     }
                     continue;
                 }
@@ -144,23 +156,21 @@ impl Serving {
             served = serving => result = served,
             () = leaving => {}
         }
-        if let Some(listeners) = listeners {
-            listeners.shutdown().await;
-        }
-        if result.is_ok() && !stop.is_cancelled() && !served && members::has_departed(&self.replication) {
-            return Err(StartError::Departed);
+        listeners.shutdown().await;
+        if result.is_ok() && !stop.is_cancelled() && !served && standing::has_departed(&self.member.replication) {
+            return Err(ServeError::Objected(Objection::Departed));
         }
         if result.is_ok() && !stop.is_cancelled() {
             // Its replicas go on until others have taken them over.
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                () = members::departed(&self.replication) => tracing::info!("this node has left the cluster"),
+                () = standing::departed(&self.member.replication) => tracing::info!("this node has left the cluster"),
                 // The last entry may never reach it: then the others say so.
-                () = self.told_of_departure() => {
+                () = self.departure_confirmed() => {
                     tracing::info!("the others say that this node has left the cluster");
                     if !served {
-                        return Err(StartError::Departed);
+                        return Err(ServeError::Objected(Objection::Departed));
                     }
                 }
             }
@@ -168,41 +178,31 @@ impl Serving {
         result
     }
 
-    async fn told_of_departure(&self) {
+    async fn departure_confirmed(&self) {
         loop {
             tokio::time::sleep(DEPARTURE_ASKED_EVERY).await;
-            if self.introducing.ask().await == Some(Objection::Departed) {
+            if self.others.objection().await == Some(Objection::Departed) {
                 return;
             }
         }
     }
 
-    /// Opens the listening sockets; the workers behind them live as long as the process.
-    async fn open(&self, listeners: &mut Option<MqttListeners>) -> Result<(), ListenError> {
-        match listeners {
-            Some(listeners) => listeners.open().await.map(|_| ()),
-            None => {
-                let started = MqttListeners::start(self.listeners.clone(), Arc::clone(&self.broker)).await?;
-                *listeners = Some(started);
-                Ok(())
-            }
-        }
-    }
-
     /// Asks for the next incarnation until there is one; `None` when told to stop or to leave.
-    async fn register(&self, stop: &CancellationToken) -> Result<Option<Incarnation>, StartError> {
-        let node = self.replication.groups().me();
-        let mut after = self.replication.groups().cluster().replica().read().state.last_incarnation(node);
+    async fn register(&self, stop: &CancellationToken) -> Result<Option<Incarnation>, ServeError> {
+        let node = self.member.replication.groups().me();
+        let mut after = self.member.replication.groups().cluster().replica().read().state.last_incarnation(node);
         loop {
             let change = self.registration(node, after);
             let outcome = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(None),
-                outcome = self.replication.cluster().change(&change, REGISTER_WITHIN) => outcome,
+                outcome = self.member.replication.cluster().change(&change, REGISTER_WITHIN) => outcome,
             };
             match outcome {
                 Ok(ClusterOutcome::Registered { incarnation }) => return Ok(Some(incarnation)),
-                Ok(ClusterOutcome::Refused(ClusterRefusal::UnknownMember { .. })) => return Err(StartError::Departed),
+                Ok(ClusterOutcome::Refused(ClusterRefusal::UnknownMember { .. })) => {
+                    return Err(ServeError::Objected(Objection::Departed));
+                }
                 Ok(ClusterOutcome::Refused(ClusterRefusal::Leaving { .. })) => return Ok(None),
                 // An earlier try of ours may have been applied unseen; it serves nobody, so go on from it.
                 Ok(ClusterOutcome::Refused(ClusterRefusal::NotTheLast { last })) => {
@@ -214,9 +214,9 @@ impl Serving {
                     tokio::select! {
                         biased;
                         () = stop.cancelled() => return Ok(None),
-                        introduced = self.introducing.introduce() => introduced?,
+                        introduced = self.others.introduce() => introduced.map_err(ServeError::Objected)?,
                     }
-                    let retired = members::retired(&self.replication, Owner { node, incarnation });
+                    let retired = standing::retired(&self.member.replication, Owner { node, incarnation });
                     let _ = tokio::time::timeout(RETIRED_WITHIN, retired).await;
                 }
                 Ok(other) => tracing::info!(?other, "the cluster does not register this node yet"),
@@ -232,36 +232,42 @@ impl Serving {
 
     /// In words that all members read: while the cluster has noted nothing that only later releases do, in the old ones.
     fn registration(&self, node: NodeId, after: Incarnation) -> ClusterChange {
-        let (directory, addresses) = (self.directory, self.addresses.clone());
-        if self.replication.groups().cluster().replica().read().state.liveness().is_unused() {
+        let (directory, addresses) = (self.member.config.directory, self.member.config.addresses.clone());
+        if self.member.replication.groups().cluster().replica().read().state.liveness().is_unused() {
             return ClusterChange::RegisterIncarnation { node, directory, addresses, after };
         }
-        let process = self.introducing.introduction.process;
+        let process = self.member.config.process;
         let registration = Registration { node, directory, addresses, after, process };
         ClusterChange::Liveness(Box::new(LivenessChange::Register(registration)))
     }
 
-    async fn term(&self, owner: Owner, listeners: &mut Option<MqttListeners>, stop: &CancellationToken) -> LeaseEnd {
-        self.gate.begin(owner.incarnation);
-        self.replication.presence().begin(owner);
-        self.replication.retained().begin(owner);
+    async fn term(
+        &self,
+        owner: Owner,
+        listeners: &mut dyn Listeners,
+        has_listened: &mut bool,
+        stop: &CancellationToken,
+    ) -> LeaseEnd {
+        self.member.gate.begin(owner.incarnation);
+        self.member.replication.presence().begin(owner);
+        self.member.replication.retained().begin(owner);
         let (held, mut first) = watch::channel(false);
         let end_lease = CancellationToken::new();
         let renewal = LeaseRenewal {
-            groups: self.replication.groups(),
-            leases: &self.leases,
-            gate: &self.gate,
-            quota: &*self.quota,
+            groups: self.member.replication.groups(),
+            leases: &self.member.leases,
+            gate: &self.member.gate,
+            quota: &*self.member.quota,
             owner,
-            configured: self.configured_lease,
-            process: self.introducing.introduction.process,
+            configured: self.member.config.lease,
+            process: self.member.config.process,
         };
         let lease = renew_lease(&renewal, &held, &end_lease);
         tokio::pin!(lease);
         let ready = async {
             let _ = first.wait_for(|held| *held).await;
-            self.forwarder.begun(owner.incarnation).await;
-            self.events.began().await;
+            self.others.routes_known(owner.incarnation).await;
+            self.member.events.began().await;
         };
         let end = tokio::select! {
             biased;
@@ -270,45 +276,42 @@ impl Serving {
             () = ready => None,
         };
         if let Some(end) = end {
-            self.gate.end(owner.incarnation);
-            self.replication.retained().end().await;
-            self.replication.presence().end().await;
+            self.end_term(owner).await;
             return end;
         }
-        let opened = self.open(listeners).await;
-        self.readiness.not_listening(opened.as_ref().err().map(ToString::to_string));
+        let opened = listeners.open().await;
+        *has_listened |= opened.is_ok();
+        *self.member.not_listening.lock() = opened.clone().err();
         if let Err(error) = opened {
             tracing::error!(%error, "the mqtt listeners do not open; trying again in a new term");
-            self.gate.end(owner.incarnation);
-            self.replication.retained().end().await;
-            self.replication.presence().end().await;
+            self.end_term(owner).await;
             tokio::time::sleep(LISTEN_PAUSE).await;
             return LeaseEnd::RanOut;
         }
-        self.readiness.serving(true);
+        self.member.serving.store(true, Ordering::SeqCst);
         tracing::info!("ready: clients are served");
         let reconciling = reconcile::run(
-            Arc::clone(&self.replication),
-            Arc::clone(&self.broker),
+            Arc::clone(&self.member.replication),
+            Arc::clone(&self.member.broker),
             owner,
-            Duration::from_millis(self.gate.terms().lease_ms()),
-            Arc::clone(&self.reconcile),
+            Duration::from_millis(self.member.gate.terms().lease_ms()),
+            Arc::clone(&self.member.reconcile),
         );
         tokio::pin!(reconciling);
         let end = tokio::select! {
             biased;
             end = &mut lease => end,
             () = stop.cancelled() => LeaseEnd::Stopped,
-            () = members::told_to_rest(&self.replication, self.await_restore, true) => {
+            () = standing::rest_wanted(&self.member.replication, true) => {
                 self.leaving.send_replace(true);
                 LeaseEnd::Stopped
             }
             () = &mut reconciling => LeaseEnd::RanOut,
         };
-        self.readiness.serving(false);
+        self.member.serving.store(false, Ordering::SeqCst);
         if end == LeaseEnd::Stopped {
-            let rests = Rest::known(&self.replication, self.await_restore) == Some(Rest::Drained);
-            let order = match members::is_leaving(&self.replication) {
+            let rests = Rest::known(&self.member.replication) == Some(Rest::Drained);
+            let order = match standing::is_leaving(&self.member.replication) {
                 true => Order::Moved,
                 false if rests => Order::Drained,
                 false => Order::Shutdown,
@@ -326,21 +329,25 @@ impl Serving {
             }
         } else {
             // Sockets first: the gate lets nothing through any more, and the close must come before the fence.
-            self.broker.close_all(DisconnectReason::NodeLost);
-            close(listeners).await;
-            if !self.broker.all_closed(CLOSE_WITHIN).await {
+            self.member.broker.close_all(DisconnectReason::NodeLost);
+            listeners.close().await;
+            if !self.member.broker.all_closed(CLOSE_WITHIN).await {
                 tracing::warn!("some sockets are still closing");
             }
         }
-        self.gate.end(owner.incarnation);
-        self.replication.retained().end().await;
-        self.replication.presence().end().await;
+        self.end_term(owner).await;
         end
+    }
+
+    async fn end_term(&self, owner: Owner) {
+        self.member.gate.end(owner.incarnation);
+        self.member.replication.retained().end().await;
+        self.member.replication.presence().end().await;
     }
 
     /// The MQTT addresses of the other nodes that serve, as far as clients can reach them.
     fn elsewhere(&self) -> Option<Arc<str>> {
-        let groups = self.replication.groups();
+        let groups = self.member.replication.groups();
         let applied = groups.cluster().replica().read();
         let others = applied.state.members().iter().filter(|(id, member)| {
             let stays = !member.leaving && !applied.state.is_draining(**id);
@@ -353,16 +360,16 @@ impl Serving {
 
     /// A planned stop: no new clients, those here are asked to leave, their claims are released, and the incarnation
     /// is retired in the log before the node leaves.
-    async fn drain(&self, owner: Owner, listeners: &mut Option<MqttListeners>, order: Order) {
-        close(listeners).await;
-        let report = self.broker.drain(self.drain_budget, order, self.elsewhere()).await;
+    async fn drain(&self, owner: Owner, listeners: &mut dyn Listeners, order: Order) {
+        listeners.close().await;
+        let report = self.member.broker.drain(self.member.config.drain_budget, order, self.elsewhere()).await;
         if report.left > 0 || !report.released {
             tracing::warn!(?report, "not every client left in time; the retirement ends their claims");
         }
-        self.gate.end(owner.incarnation);
-        self.quota.revoke();
+        self.member.gate.end(owner.incarnation);
+        self.member.quota.revoke();
         let change = ClusterChange::Retire { node: owner.node, up_to: owner.incarnation };
-        if let Err(error) = self.replication.cluster().change(&change, REGISTER_WITHIN).await {
+        if let Err(error) = self.member.replication.cluster().change(&change, REGISTER_WITHIN).await {
             tracing::warn!(%error, "the incarnation was not retired; its lease ends it");
         }
     }
@@ -372,10 +379,4 @@ impl Serving {
 fn is_inside_kubernetes(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.split('.').any(|label| label == "svc")
-}
-
-async fn close(listeners: &Option<MqttListeners>) {
-    if let Some(listeners) = listeners {
-        listeners.close().await;
-    }
 }

@@ -8,9 +8,9 @@ use rollcall_types::{FeedPosition, PartitionId};
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
 
-/// The places that were noted.
+/// How far the client events of each partition are delivered on this node.
 #[derive(Default)]
-pub(crate) struct EventMarks {
+pub struct EventMarks {
     partitions: Mutex<BTreeMap<PartitionId, Mark>>,
     moved: Notify,
 }

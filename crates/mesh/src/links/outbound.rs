@@ -1,0 +1,164 @@
+//! The task that keeps a link to a peer: dial, hold, and dial again after a pause.
+
+use crate::{
+    limits::{
+        BACKOFF_FIRST, BACKOFF_MAX, DIAL_DEADLINE, LINK_STEADY, MESSAGE_BYTES_MAX, NO_LINK_TOLD_EVERY, REPLY_QUEUE_MAX,
+    },
+    links::{
+        batches::{Backlog, Batches, RequestBatches},
+        inbound::Inbound,
+        inbound_links::DialledBy,
+        link::Link,
+        peer::{Peer, State},
+        table::Links,
+    },
+    transport::dial::{self, DialError},
+};
+use rand::Rng as _;
+use rollcall_proto::{FrameBatch, mesh_client::MeshClient};
+use rollcall_types::NodeId;
+use std::{collections::BTreeMap, sync::Arc};
+use tokio::{sync::mpsc, time::Instant};
+use tokio_util::sync::CancellationToken;
+use tonic::{Streaming, transport::Channel};
+
+/// A link, its answers, and the connection that it is on.
+type Opened = (Arc<Link>, Streaming<FrameBatch>, MeshClient<Channel>);
+
+/// Dials without a link in a row, and when somebody was last told.
+#[derive(Default)]
+struct Failures {
+    tries: u64,
+    told: Option<Instant>,
+}
+
+impl Failures {
+    /// Counts one; how many there were, where it is time to say so: at once, and then in a while.
+    fn one_more(&mut self, now: Instant) -> Option<u64> {
+        self.tries += 1;
+        let is_due = self.told.is_none_or(|told| now.duration_since(told) >= NO_LINK_TOLD_EVERY);
+        is_due.then(|| {
+            self.told = Some(now);
+            self.tries
+        })
+    }
+}
+
+/// Keeps links to these peers from now on, and to no others.
+pub(crate) fn set_peers(links: &Arc<Links>, wanted: BTreeMap<NodeId, String>) {
+    let changed = links.peers.set(wanted, |id, address| {
+        let peer = Arc::new(Peer::new(id, address, links.local.ended.child_token()));
+        links.local.tasks.spawn(keep_link(Arc::clone(&peer), Arc::clone(links)));
+        peer
+    });
+    // Those that have come may have dialled this node before.
+    changed.into_iter().for_each(|id| links.look_at(id));
+    links.peers.changed.notify_one();
+}
+
+/// Keeps a link to the peer until told to stop.
+async fn keep_link(peer: Arc<Peer>, links: Arc<Links>) {
+    let mut identity = links.local.identity.subscribe();
+    let mut pause = BACKOFF_FIRST;
+    let mut failures = Failures::default();
+    loop {
+        let known = identity.wait_for(Option::is_some);
+        match peer.stop.run_until_cancelled(known).await {
+            Some(Ok(_)) => {}
+            Some(Err(_)) | None => break,
+        }
+        let opened = match peer.stop.run_until_cancelled(tokio::time::timeout(DIAL_DEADLINE, open(&peer, &links))).await
+        {
+            None => break,
+            Some(Ok(opened)) => opened,
+            Some(Err(_)) => {
+                let ms = DIAL_DEADLINE.as_millis();
+                Err(DialError::Unreachable(format!("{} gave no link within {ms} ms", peer.address())))
+            }
+        };
+        match opened {
+            Ok((link, answers, client)) => {
+                tracing::info!(peer = %peer.id, node = %links.local.name, "link up");
+                failures = Failures::default();
+                let since = Instant::now();
+                let why = hold(&peer, &links, &link, answers, client).await;
+                tracing::info!(peer = %peer.id, node = %links.local.name, %why, "link down");
+                if since.elapsed() >= LINK_STEADY {
+                    pause = BACKOFF_FIRST;
+                }
+            }
+            Err(error) => {
+                let why = error.to_string();
+                match failures.one_more(Instant::now()) {
+                    Some(tries) => tracing::warn!(peer = %peer.id, tries, %why, "no link"),
+                    None => tracing::debug!(peer = %peer.id, %why, "no link"),
+                }
+                *peer.state.write() = State::Down(why);
+            }
+        }
+        let wait = pause.mul_f64(rand::rng().random_range(0.5..=1.0));
+        pause = (pause * 2).min(BACKOFF_MAX);
+        tokio::select! {
+            () = peer.stop.cancelled() => break,
+            () = peer.moved.notified() => pause = BACKOFF_FIRST,
+            () = tokio::time::sleep(wait) => {}
+        }
+    }
+    *peer.state.write() = State::Down("this node keeps no link to the peer any more".to_owned());
+}
+
+async fn open(peer: &Peer, links: &Links) -> Result<Opened, DialError> {
+    let dialled = dial::dial(&links.local, &peer.address(), Some(peer.id)).await?;
+    let mut client = MeshClient::new(dialled.channel)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let (link, batches) = Link::new(links.local.call_queue_max, Arc::clone(&links.local.metrics));
+    let answers = client.link(batches).await;
+    let answers = answers.map_err(|status| DialError::Unreachable(dial::sentence(&status)))?;
+    Ok((link, answers.into_inner(), client))
+}
+
+/// Serves a link until it breaks; then everything that waits on it is unknown at once.
+async fn hold(
+    peer: &Peer,
+    links: &Arc<Links>,
+    link: &Arc<Link>,
+    answers: Streaming<FrameBatch>,
+    client: MeshClient<Channel>,
+) -> String {
+    *peer.state.write() = State::Up(Arc::clone(link));
+    links.look_at(peer.id);
+    let ended = links.local.ended.child_token();
+    let _ended = ended.clone().drop_guard();
+    links.local.tasks.spawn(serve_return_link(Arc::clone(links), peer.id, client, ended));
+    let mut identity = links.local.identity.subscribe();
+    identity.mark_unchanged();
+    let why = tokio::select! {
+        biased;
+        () = peer.stop.cancelled() => "this node has ended it".to_owned(),
+        _ = identity.changed() => "this node has another id now".to_owned(),
+        why = link.receive_all(answers) => why,
+    };
+    // In this order: who learns of a failed call finds the link down.
+    *peer.state.write() = State::Down(why.clone());
+    links.look_at(peer.id);
+    link.end(&why);
+    links.local.metrics.breaks.increment(1);
+    why
+}
+
+/// Answers the peer's calls on a connection that this node has dialled, until told that it has ended.
+async fn serve_return_link(links: Arc<Links>, peer: NodeId, mut client: MeshClient<Channel>, ended: CancellationToken) {
+    let (replies, queue) = mpsc::channel(REPLY_QUEUE_MAX);
+    let batches = RequestBatches(Batches::new(queue, Backlog::default(), Arc::clone(&links.local.metrics)));
+    match ended.run_until_cancelled(client.return_link(batches)).await {
+        Some(Ok(calls)) => {
+            Inbound::new(peer, links, replies, Arc::default())
+                .serve(calls.into_inner(), DialledBy::ThisNode, &ended)
+                .await;
+        }
+        // Releases before this link refuse it.
+        Some(Err(status)) => tracing::debug!(%peer, why = dial::sentence(&status), "no return link"),
+        None => {}
+    }
+}

@@ -1,0 +1,44 @@
+//! The MQTT listeners, as serving terms open and close them.
+
+use async_trait::async_trait;
+use rollcall_broker::Broker;
+use rollcall_mqtt_listener::{ListenerConfig, MqttListeners};
+use rollcall_serving::Listeners;
+use std::sync::Arc;
+
+/// The workers start with the first term and live as long as the process.
+pub(crate) struct NodeListeners {
+    config: ListenerConfig,
+    broker: Arc<Broker>,
+    started: Option<MqttListeners>,
+}
+
+impl NodeListeners {
+    pub(crate) fn new(config: ListenerConfig, broker: Arc<Broker>) -> Self {
+        NodeListeners { config, broker, started: None }
+    }
+}
+
+#[async_trait]
+impl Listeners for NodeListeners {
+    async fn open(&mut self) -> Result<(), String> {
+        if let Some(listeners) = &self.started {
+            return listeners.open().await.map(drop).map_err(|error| error.to_string());
+        }
+        let started = MqttListeners::start(self.config.clone(), Arc::clone(&self.broker)).await;
+        self.started = Some(started.map_err(|error| error.to_string())?);
+        Ok(())
+    }
+
+    async fn close(&mut self) {
+        if let Some(listeners) = &self.started {
+            listeners.close().await;
+        }
+    }
+
+    async fn shutdown(&mut self) {
+        if let Some(listeners) = self.started.take() {
+            listeners.shutdown().await;
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The parts of a member, built from the bottom up. Each is complete when it is built.
+
+use crate::{
+    access::{
+        accounts::ReplicatedAccounts,
+        authenticators::{self, Authenticators},
+        control::ReplicatedAccess,
+        devices::{ReplicatedDevices, publish_events},
+    },
+    backup::take::ReplicatedBackups,
+    config::Config,
+    errors::StartError,
+    membership::management::Management,
+    quota::{capacity_share::CapacityShare, rate_share::NodeQuota},
+    settings,
+};
+use rollcall_admission::Admission;
+use rollcall_broker::{Broker, Connections, Extensions, MemorySessions};
+use rollcall_cluster::{Founding, Introduction};
+use rollcall_contracts::{ConfiguredAuthenticator, EnhancedAuthenticator, LogLevel};
+use rollcall_controller::NodeLeaseGate;
+use rollcall_forwarding::{Forwarder, MeshOwnerLinks, MeshSessionLinks, StreamReceiver};
+use rollcall_http_gateway::Dependencies;
+use rollcall_mesh::{IncomingStreams, Mesh};
+use rollcall_raft::Replication;
+use rollcall_serving::{EventMarks, Member};
+use rollcall_storage::Store;
+use std::sync::Arc;
+use tokio::{sync::watch, task::JoinSet};
+
+/// What there is before the parts: the node knows its cluster, and the others have no objection.
+pub(crate) struct Joined<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) founding: &'a Founding,
+    pub(crate) introduction: &'a Introduction,
+    pub(crate) mesh: &'a Arc<Mesh>,
+    pub(crate) store: Arc<Store>,
+    /// Methods of enhanced authentication beside those of the configuration.
+    pub(crate) methods: Vec<Arc<dyn EnhancedAuthenticator>>,
+}
+
+/// Everything that a member runs.
+pub(crate) struct Parts {
+    pub(crate) store: Arc<Store>,
+    pub(crate) member: Arc<Member>,
+    pub(crate) forwarder: Arc<Forwarder>,
+    pub(crate) streams: IncomingStreams,
+    pub(crate) accounts: Arc<ReplicatedAccounts>,
+    pub(crate) quota: Arc<NodeQuota>,
+    admission: Arc<Admission>,
+    authenticators: Arc<[ConfiguredAuthenticator]>,
+}
+
+impl Parts {
+    /// What the authenticators need in the background goes into `upkeep`.
+    pub(crate) async fn build(joined: Joined<'_>, upkeep: &mut JoinSet<()>) -> Result<Parts, StartError> {
+        let Joined { config, founding, introduction, mesh, store, methods } = joined;
+        let (me, member) = (introduction.node, settings::member(config, introduction)?);
+        let connections = Connections::default();
+        let (topology, groups) = (rollcall_serving::topology(founding), settings::groups(config, founding));
+        let endings = Arc::new(connections.clone());
+        let replication = Replication::start(me, topology, store.clone().into(), mesh.clone(), endings, groups).await?;
+        let gate = Arc::new(NodeLeaseGate::new(member.lease));
+
+        let accounts = Arc::new(ReplicatedAccounts::new(replication.clone(), settings::allow_by_default(config)));
+        let (devices, device_events) = ReplicatedDevices::new(replication.clone(), config.node.name.clone());
+        let Authenticators { chain, shown, fetched } = Authenticators::of(&config.auth, &devices)?;
+        for keys in fetched {
+            upkeep.spawn(async move { keys.keep().await });
+        }
+        let secret = config.cluster.secret.as_ref().map(|secret| secret.reveal().to_owned());
+        let admission = Admission::new(settings::admission(config), accounts.clone());
+        let admission = Arc::new(admission.with_chain(chain).with_cluster_secret(secret).with_lease(gate.clone()));
+
+        let forwarder = Arc::new(Forwarder::new(me, mesh.clone(), settings::shared_strategy(config)));
+        let (groups, marks) = (replication.groups().clone(), Arc::<EventMarks>::default());
+        let broker = Broker::new(
+            settings::broker(config),
+            rollcall_broker::Dependencies {
+                store: replication.presence().clone(),
+                lease: gate.clone(),
+                admission: admission.clone(),
+                peers: forwarder.clone(),
+                sessions: Arc::new(MemorySessions::default()),
+                connections,
+            },
+            Extensions {
+                routes: Some(forwarder.clone()),
+                retained: Some(replication.retained().clone()),
+                owners: Some(Arc::new(MeshOwnerLinks(groups.clone()))),
+                session_links: Some(Arc::new(MeshSessionLinks { groups, forwarder: forwarder.clone() })),
+                event_progress: Some(marks.clone()),
+                authenticators: authenticators::offered(&config.auth, &admission).chain(methods).collect(),
+            },
+        );
+        upkeep.spawn(publish_events(device_events, broker.clone()));
+        let streams = IncomingStreams::new(Arc::new(StreamReceiver::new(broker.clone(), forwarder.routes())));
+
+        let (expected, burst_percent) = (config.cluster.expect_nodes, config.limits.effective().burst_percent);
+        let capacities = CapacityShare::new(member.capacities, settings::even_levels(config, expected), broker.clone());
+        let even = settings::even_rates(config, expected);
+        let quota = Arc::new(NodeQuota::new(member.rates, burst_percent, even, admission.clone(), capacities));
+
+        let member = Member::new(member, replication, broker, gate, marks, quota.clone());
+        member.replication.follow_feeds(&[member.feed_reader()]);
+        Ok(Parts { store, member, forwarder, streams, accounts, quota, admission, authenticators: shown.into() })
+    }
+
+    /// The parts as the HTTP gateway asks them.
+    pub(crate) fn for_gateway(
+        &self,
+        config: &Config,
+        leaving: watch::Receiver<bool>,
+        log_level: Arc<dyn LogLevel>,
+    ) -> Dependencies {
+        let (Member { replication, broker, .. }, name) = (&*self.member, &config.node.name);
+        Dependencies {
+            presence: replication.presence().clone(),
+            questions: replication.questions().clone(),
+            feeds: replication.feeds().clone(),
+            retained: replication.retained().clone(),
+            admission: self.admission.clone(),
+            data_plane: broker.clone(),
+            clients: broker.clone(),
+            interests: broker.clone(),
+            refusals: broker.clone(),
+            access: Arc::new(ReplicatedAccess::new(replication.clone(), name.clone(), settings::offers_scram(config))),
+            membership: Arc::new(Management::new(replication.clone(), name.clone())),
+            backups: Arc::new(ReplicatedBackups::new(replication.clone(), name.clone())),
+            quota: self.quota.clone(),
+            authenticators: self.authenticators.clone(),
+            leaving,
+            log_level,
+            runtime: tokio::runtime::Handle::current(),
+        }
+    }
+
+    /// Stops the parts, from the top down. The clients have left before.
+    pub(crate) async fn shutdown(&self) {
+        self.member.replication.hand_leadership_over().await;
+        self.forwarder.shutdown().await;
+        self.member.replication.shutdown().await;
+        self.store.close();
+    }
+}

@@ -1,0 +1,20 @@
+//! How a member serves clients: it registers, holds a lease, follows the feeds, reconciles sockets with claims, and drains.
+//!
+//! Start reading at [`Member`], then [`Serving`]. What does not belong here: sockets, files and configuration (`node`). The
+//! simulation runs this crate as a node does.
+
+#![forbid(unsafe_code)]
+
+mod error;
+mod events;
+mod founding;
+mod member;
+mod reconcile;
+mod standing;
+mod terms;
+
+pub use error::ServeError;
+pub use events::progress::EventMarks;
+pub use founding::{found, topology};
+pub use member::{Member, MemberConfig};
+pub use terms::{Listeners, OtherMembers, Serving};

@@ -1,0 +1,200 @@
+//! The parts of a member that last as long as its process: what they do in the background, what they answer to peers, and
+//! whether they are ready.
+
+use crate::{
+    events::{feed_reader::FeedReader, feeds::EventFeeds, progress::EventMarks},
+    standing::Rest,
+};
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message as _;
+use rollcall_broker::Broker;
+use rollcall_cluster::{DirectoryId, LeaseTerms, NodeAddresses, Process};
+use rollcall_contracts::{LeaseGate as _, OfCapacities, OfRates, PeerCall, PeerHandler, QuotaShare};
+use rollcall_controller::{LeaseManager, NodeLeaseGate, stay_informed};
+use rollcall_proto::{HeartbeatRequest, Kind};
+use rollcall_raft::{FeedSink, Replication};
+use rollcall_types::NodeId;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::sync::Notify;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// Log entries a replica may lag behind and still count as caught up.
+const LAG_MAX: u64 = 1000;
+/// How often the lag of shared subscriptions is counted.
+const SHARED_LAG_EVERY: Duration = Duration::from_secs(5);
+
+/// Who a member is, and its settings.
+pub struct MemberConfig {
+    /// Its data directory.
+    pub directory: DirectoryId,
+    /// This start of it.
+    pub process: Process,
+    /// Where others reach it.
+    pub addresses: NodeAddresses,
+    /// The lease that it asks for; the cluster may say otherwise.
+    pub lease: LeaseTerms,
+    /// The instance's limits, in units a second; 0: no limit.
+    pub rates: OfRates<u32>,
+    /// The instance's limits at a time; 0: no limit.
+    pub capacities: OfCapacities<u32>,
+    /// Longest time for clients to leave at a planned stop.
+    pub drain_budget: Duration,
+    /// How often the values under `$SYS` are published; zero: never.
+    pub sys_interval: Duration,
+}
+
+/// A member of a cluster. It serves no client before [`crate::Serving`] runs.
+pub struct Member {
+    /// Its groups.
+    pub replication: Arc<Replication>,
+    /// Its clients.
+    pub broker: Arc<Broker>,
+    /// Its lease.
+    pub gate: Arc<NodeLeaseGate>,
+    pub(crate) config: MemberConfig,
+    pub(crate) quota: Arc<dyn QuotaShare>,
+    pub(crate) leases: LeaseManager,
+    pub(crate) events: Arc<EventFeeds>,
+    pub(crate) reconcile: Arc<Notify>,
+    pub(crate) serving: AtomicBool,
+    /// Why the listeners did not open at the last try.
+    pub(crate) not_listening: Mutex<Option<String>>,
+}
+
+impl Member {
+    /// `gate` and `marks` are those that the broker was built with.
+    #[must_use]
+    pub fn new(
+        config: MemberConfig,
+        replication: Arc<Replication>,
+        broker: Arc<Broker>,
+        gate: Arc<NodeLeaseGate>,
+        marks: Arc<EventMarks>,
+        quota: Arc<dyn QuotaShare>,
+    ) -> Arc<Self> {
+        Arc::new(Member {
+            leases: LeaseManager::new(Arc::clone(&replication), config.lease, config.rates, config.capacities),
+            events: Arc::new(EventFeeds::new(Arc::clone(&broker), Arc::clone(replication.groups()), marks)),
+            reconcile: Arc::default(),
+            serving: AtomicBool::new(false),
+            not_listening: Mutex::default(),
+            replication,
+            broker,
+            gate,
+            config,
+            quota,
+        })
+    }
+
+    /// What [`Replication::follow_feeds`] must feed.
+    #[must_use]
+    pub fn feed_reader(&self) -> Arc<dyn FeedSink> {
+        let groups = Arc::clone(self.replication.groups());
+        Arc::new(FeedReader {
+            me: groups.me(),
+            groups,
+            broker: Arc::clone(&self.broker),
+            reconcile: Arc::clone(&self.reconcile),
+            events: Arc::clone(&self.events),
+            held_wills: Mutex::default(),
+        })
+    }
+
+    /// Starts what runs with or without a lease, until `stop`.
+    pub fn spawn_duties(self: &Arc<Self>, tasks: &TaskTracker, stop: &CancellationToken) {
+        tasks.spawn(Arc::clone(&self.events).run(stop.clone()));
+        tasks.spawn(serve_subscribers(Arc::clone(&self.broker), self.config.sys_interval, stop.clone()));
+        let (member, ended) = (Arc::clone(self), stop.clone());
+        tasks.spawn(async move { member.leases.run(ended).await });
+        let (member, ended) = (Arc::clone(self), stop.clone());
+        tasks.spawn(async move {
+            stay_informed(member.replication.groups(), &member.leases, member.config.lease, &ended).await
+        });
+    }
+
+    /// Why it is not ready; empty when it is.
+    #[must_use]
+    pub fn not_ready(&self) -> Vec<String> {
+        let mut not_ready = Vec::new();
+        for handle in self.replication.groups().handles() {
+            if let Some(failure) = handle.failure() {
+                not_ready.push(format!("{}: {failure}", handle.id()));
+            } else if handle.leader().is_none() {
+                not_ready.push(format!("{}: no leader is known", handle.id()));
+            } else {
+                // By what is committed in the group: a node that was away for long has nothing of it in its own log.
+                match handle.behind() {
+                    None => not_ready.push(format!("{}: not heard yet how far it is", handle.id())),
+                    Some(behind) if behind > LAG_MAX => {
+                        not_ready.push(format!("{}: {behind} entries behind", handle.id()));
+                    }
+                    Some(_) => {}
+                }
+            }
+        }
+        not_ready.extend(self.leases.failure().map(str::to_owned));
+        if let Some(rest) = Rest::known(&self.replication) {
+            not_ready.push(rest.sentence().to_owned());
+        } else if let Some(why) = self.not_listening.lock().clone() {
+            not_ready.push(why);
+        } else if self.gate.serving().is_none() {
+            not_ready.push("no valid lease".to_owned());
+        } else if !self.serving.load(Ordering::SeqCst) {
+            not_ready.push("the mqtt listeners are closed".to_owned());
+        } else if self.quota.is_starved() {
+            not_ready.push("no part of the instance's quota yet".to_owned());
+        }
+        not_ready
+    }
+}
+
+#[async_trait]
+impl PeerHandler for Member {
+    async fn handle(&self, call: PeerCall) -> Result<Bytes, String> {
+        match Kind::from_number(call.kind).ok_or_else(|| format!("call {} is newer than this node", call.kind))? {
+            Kind::Heartbeat => {
+                let request = HeartbeatRequest::decode(call.payload).map_err(|e| e.to_string())?;
+                Ok(Bytes::from(self.leases.answer(call.from, &request).await.encode_to_vec()))
+            }
+            Kind::SessionHandover => self.broker.answer_handover(&call.payload).await,
+            kind => self.replication.answer_peer(kind, call).await,
+        }
+    }
+
+    async fn install_snapshot(&self, _from: NodeId, group: u32, head: Bytes, data: Bytes) -> Result<Bytes, String> {
+        self.replication.answer_snapshot(group, &head, data).await
+    }
+}
+
+/// What subscribers get without a publish: retained messages, events of sessions, and now and then the values under `$SYS`.
+async fn serve_subscribers(broker: Arc<Broker>, sys_interval: Duration, stop: CancellationToken) {
+    let system_topics = async {
+        while !sys_interval.is_zero() {
+            tokio::time::sleep(sys_interval).await;
+            broker.publish_system_topics();
+        }
+    };
+    let (retained, shared) = (Arc::clone(&broker).answer_retained(), Arc::clone(&broker).find_members());
+    let lag = async {
+        loop {
+            tokio::time::sleep(SHARED_LAG_EVERY).await;
+            broker.count_shared_lag().await;
+        }
+    };
+    let expired = Arc::clone(&broker).end_expired();
+    let events = Arc::clone(&broker).tell_session_events();
+    let serving = async { tokio::join!(retained, shared, events, system_topics, lag, expired) };
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => {}
+        _ = serving => {}
+    }
+}
