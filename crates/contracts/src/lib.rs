@@ -15,7 +15,6 @@ mod health;
 mod membership;
 mod mesh;
 mod messages;
-#[cfg(feature = "mutants")]
 pub mod mutants;
 mod presence;
 mod quota;

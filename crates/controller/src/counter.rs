@@ -21,6 +21,11 @@ impl Default for Counter {
 }
 
 impl Counter {
+    /// One by which no time ever passes.
+    pub(crate) fn endless() -> Self {
+        Counter { ticks_per_ms: u64::MAX, ..Counter::default() }
+    }
+
     /// The counter now.
     pub(crate) fn now(&self) -> u64 {
         self.clock.raw()

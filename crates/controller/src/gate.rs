@@ -4,7 +4,7 @@
 use crate::counter::Counter;
 use parking_lot::Mutex;
 use rollcall_cluster::{LeaseTerms, NodeLease};
-use rollcall_contracts::LeaseGate;
+use rollcall_contracts::{LeaseGate, mutants::Mutant};
 use rollcall_raft::boot_time;
 use rollcall_types::{BootTime, Incarnation};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,6 +43,12 @@ impl NodeLeaseGate {
         }
     }
 
+    /// The same for a simulation, whose time the processor's counter does not follow.
+    #[must_use]
+    pub fn without_counter(terms: LeaseTerms) -> Self {
+        NodeLeaseGate { counter: Counter::endless(), ..NodeLeaseGate::new(terms) }
+    }
+
     /// Now.
     #[must_use]
     pub fn now(&self) -> Moment {
@@ -58,6 +64,7 @@ impl NodeLeaseGate {
 
     /// An acknowledged heartbeat: a lease of these terms runs from its sending. `false` when the incarnation is over already.
     pub fn renew(&self, incarnation: Incarnation, sent: Moment, terms: LeaseTerms) -> bool {
+        let sent = if Mutant::LeaseFromAcknowledgement.is_on() { self.now() } else { sent };
         let mut lease = self.lease.lock();
         let until = self.counter.after_ms(sent.counter, terms.lease_ms());
         if self.counter.now() >= until {
@@ -85,6 +92,12 @@ impl NodeLeaseGate {
         self.lease.lock().terms()
     }
 
+    /// The lease as it stands. Unlike a question to the gate, this look ends nothing.
+    #[must_use]
+    pub fn lease(&self) -> NodeLease {
+        self.lease.lock().clone()
+    }
+
     fn mirror(&self, lease: &NodeLease) {
         self.valid_until.store(lease.valid_until().map_or(0, |until| until.0), Ordering::SeqCst);
         self.lease_ms.store(lease.terms().lease_ms(), Ordering::Relaxed);
@@ -97,8 +110,7 @@ impl LeaseGate for NodeLeaseGate {
         if self.incarnation.load(Ordering::SeqCst) != incarnation.0 {
             return false;
         }
-        #[cfg(feature = "mutants")]
-        if rollcall_contracts::mutants::chosen("lease_without_bound") {
+        if Mutant::LeaseIgnored.is_on() {
             return self.valid_until.load(Ordering::SeqCst) > 0;
         }
         let is_counted_out = self.counter.now() >= self.counted_until.load(Ordering::SeqCst);

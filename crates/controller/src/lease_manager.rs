@@ -5,7 +5,7 @@ use crate::{metrics::RETIRED, placement_reconciler::PlacementReconciler};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_cluster::{ClusterChange, LeaseTable, LeaseTerms, LivenessChange, Process, Received, Reception, Silent};
-use rollcall_contracts::{CapacityLimit, InstanceRate, OfCapacities, OfRates};
+use rollcall_contracts::{CapacityLimit, InstanceRate, OfCapacities, OfRates, mutants::Mutant};
 use rollcall_proto::{
     HeartbeatReply, HeartbeatRequest, LevelGrant, QuotaGrant, QuotaPart, QuotaUse, RateGrant, SilentNode,
     heartbeat_reply,
@@ -146,7 +146,10 @@ impl LeaseManager {
             let silent = Silent { incarnation: Incarnation(said.incarnation), number: said.number, since };
             leading.table.told(NodeId(said.node), silent);
         }
-        let reception = leading.table.heartbeat(received, &applied.state);
+        let reception = match leading.table.heartbeat(received, &applied.state) {
+            Reception::Silent(_) if Mutant::SilentAcknowledged.is_on() => Reception::Acknowledged(self.configured),
+            reception => reception,
+        };
         let unheard = match LeaseTerms::new(applied.state.granted_lease_ms()) {
             Ok(terms) => leading.table.unheard(now, terms, &groups.living().signs()),
             Err(_) => Vec::new(),
@@ -288,11 +291,7 @@ impl LeaseManager {
             if !leading.lead(term) {
                 return;
             }
-            let now = boot_time();
-            #[cfg(feature = "mutants")]
-            let early = rollcall_contracts::mutants::chosen("fence_before_self_fence");
-            #[cfg(feature = "mutants")]
-            let now = if early { now.plus_ms(self.configured.lease_ms()) } else { now };
+            let now = self.mutated(boot_time(), leading.began);
             let alive: Vec<_> = applied.state.alive_incarnations().collect();
             self.look_at_grants(&mut leading, &alive, now, applied.state.longest_lease_ms());
             for there in &mut leading.levels {
@@ -303,6 +302,17 @@ impl LeaseManager {
         found.extend(self.real_time());
         // Side by side: where commits take their time, nobody waits for the end of another.
         join_all(found.into_iter().map(|change| self.propose(change, term))).await;
+    }
+
+    /// `now`, unless a mutant misjudges it.
+    fn mutated(&self, now: BootTime, term_began: BootTime) -> BootTime {
+        if Mutant::FenceBeforeSelfFence.is_on() {
+            now.plus_ms(self.configured.lease_ms())
+        } else if Mutant::NewLeaderDoesNotWait.is_on() && now.since(term_began) <= self.configured.tick_interval_ms() {
+            BootTime(now.0.saturating_sub(self.configured.lease_ms()))
+        } else {
+            now
+        }
     }
 
     /// What is to be noted of real time; once in any case, so that all know that everybody reads such notes.

@@ -52,7 +52,7 @@ impl Default for GroupsConfig {
 
 /// Bounds of a partition's feed as its log begins: the same on all nodes, whatever they are configured to, since the feed is
 /// replicated state. Its leader changes them by the log.
-pub(crate) const FEED_AT_FIRST: PartitionLimits =
+pub const FEED_AT_FIRST: PartitionLimits =
     PartitionLimits { feed_entries_max: FEED_ENTRIES_MAX_DEFAULT, feed_age_ms_max: FEED_AGE_MS_MAX_DEFAULT };
 /// How long the entries stay for which a feed was given more room than is configured, in milliseconds: so long may a reader
 /// take to come to them.

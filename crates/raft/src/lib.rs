@@ -35,7 +35,7 @@ pub use backup::restore::{RestoreOutcome, RestorePart, account_steps, partition_
 pub use backup::restore_client::{RestoreClient, RestoreProposal, RestoreUnavailable};
 pub use backup::state_reads::StateReads;
 pub use clock::boot_time;
-pub use config::GroupsConfig;
+pub use config::{FEED_AT_FIRST, GroupsConfig};
 pub use feeds::Feeds;
 pub use feeds::follower::{FeedRead, FeedSink, read_feed};
 pub use groups::group::{Group, GroupError, GroupHandle};

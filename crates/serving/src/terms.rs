@@ -12,7 +12,7 @@ use crate::{
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, LivenessChange, Objection, Registration};
-use rollcall_contracts::QuotaShare as _;
+use rollcall_contracts::{QuotaShare as _, mutants::Mutant};
 use rollcall_controller::{LeaseEnd, LeaseRenewal, renew_lease};
 use rollcall_session::Order;
 use rollcall_types::{DisconnectReason, Incarnation, NodeId, Owner};
@@ -139,6 +139,9 @@ impl<'a> Serving<'a> {
                         return Err(ServeError::Listen(why));
                     }
                     continue;
+                }
+                if Mutant::NeverRegistersAgain.is_on() {
+                    break;
                 }
                 match end {
                     LeaseEnd::Stopped if quit.is_cancelled() => break,

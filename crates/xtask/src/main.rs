@@ -74,7 +74,7 @@ enum Command {
         #[arg(long, conflicts_with_all = ["seeds", "first"])]
         seed: Option<u64>,
     },
-    /// Run seeds of faults in the simulation of the raft crate, `tests/raft-simulation`.
+    /// Run seeds of faults in the simulation of the raft crate, `tests/simulation`.
     RaftSimulate {
         /// How many seeds.
         #[arg(long, default_value_t = 1000)]

@@ -196,15 +196,15 @@ pub(crate) fn storm(clients: u32, events: u64) -> Vec<Step> {
     steps
 }
 
-/// Seeds of faults over the rules. Optimized: the rules need few dependencies, and thousands of seeds much time.
+/// Seeds of faults over whole members.
 pub(crate) fn simulate(first: u64, seeds: u64, seed: Option<u64>) -> Vec<Step> {
-    let program = ["run", "--profile", "simulation", "-p", "rollcall-test-simulation", "--bin", "simulate", "--"];
-    let mut run = step("seeds", &program, "run a failing one again with --seed, and find its cause");
+    let repair = "run a failing one again with --seed, and find its cause";
+    let mut run = Step { program: Some(Program::Built("simulate")), ..step("seeds", &[], repair) };
     match seed {
         Some(seed) => run.cargo.extend(["--seed".to_owned(), seed.to_string()]),
         None => run.cargo.extend([format!("--first={first}"), format!("--seeds={seeds}")]),
     }
-    vec![run]
+    vec![programs(), run]
 }
 
 /// Seeds of faults in the simulated raft crate.
@@ -215,7 +215,7 @@ pub(crate) fn raft_simulate(first: u64, seeds: u64, seed: Option<u64>) -> Vec<St
             vec![("ROLLCALL_SIMULATION_FIRST", first.to_string()), ("ROLLCALL_SIMULATION_SEEDS", seeds.to_string())]
         }
     };
-    let test = ["test", "--workspace", "--test", "raft_simulation", "fuzz", "--", "--nocapture"];
+    let test = ["test", "--workspace", "--test", "simulation", "raft::fuzz", "--", "--nocapture"];
     vec![Step { environment, ..step("seeds", &test, "run a failing one again with --seed, and find its cause") }]
 }
 

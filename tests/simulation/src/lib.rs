@@ -1,33 +1,30 @@
-//! The deterministic simulation of the rules: whole clusters with clients and faults on one thread, in simulated time, from
-//! one seed that replays everything.
+//! The product's own code on several nodes, with a network, disks and clocks that a seed commands.
 //!
-//! The rules are the real ones: `rollcall-presence`, `rollcall-cluster`, and the endings of `rollcall-session`. In place of Raft there is
-//! an ideal log for each group ([`group`]), in place of the shells there are thin copies ([`node`]), and a judge that sees
-//! everything ([`oracle`]) holds what happens against the promises ([`invariants`]). What does not belong here: Raft itself, storage and
-//! sockets, which have tests of their own.
+//! * `world`: the machines. Each has a runtime of its own; they take turns on one thread, a simulated millisecond each.
+//! * `raft`: nodes that run the groups alone, for scripted faults.
+//! * `cluster`: nodes that also run leases, serving terms and the broker, with devices and random faults. Start at [`run()`].
+//! * `judge`: holds what happens in such a cluster against the promises.
 //!
-//! Start with [`run`] and [`plan`]; [`healing`] has the phases of a run.
+//! Not simulated: sockets, the mesh, the store, and messages between nodes. They have tests of their own.
 
 #![forbid(unsafe_code)]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "in a harness, a failure is the failure of the test")]
 
-pub mod broken;
-pub mod campaign;
-pub mod chance;
-pub mod device;
-mod facts;
-pub mod faults;
-pub mod group;
-pub mod healing;
-pub mod invariants;
-pub mod kept;
-pub mod machine;
-pub mod network;
-pub mod node;
-pub mod oracle;
-pub mod plan;
-pub mod replica;
-mod rules;
-pub mod run;
-pub mod scheduler;
-pub mod trace;
-pub mod world;
+mod cluster;
+mod judge;
+mod raft;
+mod world;
+
+pub use cluster::{
+    campaign::{Summary, campaign},
+    plan::{Fault, Plan},
+    run::{Outcome, run},
+};
+pub use judge::facts::Figures;
+pub use raft::{check, history};
+pub use world::{
+    Pending, Setting, WITHIN, World, chance,
+    disk::Faults,
+    ms,
+    network::{Cut, Weather},
+};

@@ -3,13 +3,10 @@
 #![forbid(unsafe_code)]
 
 use clap::Parser;
-use rollcall_test_simulation::{
-    campaign::campaign,
-    run::{Tracing, run},
-};
+use rollcall_test_simulation::{Plan, campaign, run};
 use std::process::ExitCode;
 
-/// Runs the rules under faults that seeds decide.
+/// Runs clusters under faults that seeds decide.
 #[derive(Parser)]
 #[command(name = "simulate", about)]
 struct Arguments {
@@ -33,17 +30,9 @@ fn main() -> ExitCode {
 }
 
 fn one(seed: u64) -> ExitCode {
-    let outcome = run(seed, None, Tracing::Aloud);
-    match &outcome.failure {
-        Some(failure) => {
-            println!("seed {seed} breaks {}: {}", failure.invariant, failure.sentence);
-            ExitCode::FAILURE
-        }
-        None => {
-            println!("seed {seed} passes, trace {:016x}", outcome.hash);
-            ExitCode::SUCCESS
-        }
-    }
+    let outcome = run(Plan::new(seed), None);
+    println!("{:?}\n{}\n{}", outcome.plan, outcome.trace.join("\n"), outcome.verdict());
+    if outcome.failure.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn many(first: u64, seeds: u64) -> ExitCode {
@@ -51,6 +40,6 @@ fn many(first: u64, seeds: u64) -> ExitCode {
     for failure in &summary.failures {
         println!("{failure}\n");
     }
-    println!("{}", summary.told());
+    println!("{}", summary.report());
     if summary.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -8,7 +8,7 @@ use crate::{
     publish::message_rate::MessageRate,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Account, LeaseGate};
+use rollcall_contracts::{Account, LeaseGate, mutants::Mutant};
 use rollcall_session::{Order, Outgoing, Session};
 use rollcall_types::{BootTime, ClientId, Epoch, Incarnation};
 use std::{
@@ -159,6 +159,9 @@ impl Connection {
     }
 
     pub(crate) fn order(&self, order: Order) -> bool {
+        if order == Order::Takeover && Mutant::DisplacedStays.is_on() {
+            return false;
+        }
         self.standing_order.give(order)
     }
 

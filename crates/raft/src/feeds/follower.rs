@@ -8,6 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use prost::Message as _;
+use rollcall_contracts::mutants::Mutant;
 use rollcall_presence::{FeedEntry, FeedEntryV1, PartitionState};
 use rollcall_proto::{Kind, ReadFeedReply, ReadFeedRequest};
 use rollcall_types::{FeedPosition, GroupId, LogIndex, PartitionId};
@@ -68,6 +69,7 @@ pub(crate) async fn follow(
             read = read(&groups, partition, cursor, FOLLOWING) => read,
         };
         let Some(read) = read else {
+            cursor = cursor.map(mutated);
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         };
@@ -82,6 +84,12 @@ pub(crate) async fn follow(
         sink.through(partition, read.last);
         cursor = Some(read.last);
     }
+}
+
+/// The cursor after a failed read: the same, unless a mutant moves it.
+fn mutated(cursor: FeedPosition) -> FeedPosition {
+    let slip = i64::from(Mutant::FeedSkipsOnRetry.is_on()) - i64::from(Mutant::FeedReadTwice.is_on());
+    FeedPosition { index: LogIndex(cursor.index.0.saturating_add_signed(slip)), ..cursor }
 }
 
 /// The entries after the cursor; waits for the first, within a bound. Without a cursor: where the feed ends now.

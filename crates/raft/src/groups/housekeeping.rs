@@ -15,6 +15,7 @@ use crate::{
     writes::proposer::ProposeAnswer,
 };
 use rollcall_cluster::ClusterState;
+use rollcall_contracts::mutants::Mutant;
 use rollcall_presence::{Housekeeping, PartitionState};
 use rollcall_types::{ClusterTime, GroupId, Owner};
 use std::{ops::Bound, sync::Arc};
@@ -120,6 +121,9 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<Hosted>, metrics: Metri
 }
 
 fn missing_fences(groups: &Groups, state: &PartitionState) -> Vec<Housekeeping> {
+    if Mutant::FencesForgotten.is_on() {
+        return Vec::new();
+    }
     let cluster = groups.cluster().replica.read();
     cluster
         .state
@@ -166,7 +170,7 @@ fn wills_wait(groups: &Groups, now: ClusterTime) -> bool {
 
 fn due(state: &PartitionState, now: ClusterTime, keep_ms: u64, wills_wait: bool) -> Vec<Housekeeping> {
     let mut steps = Vec::new();
-    if state.next_will_due().is_some_and(|due| due <= now) && !wills_wait {
+    if state.next_will_due().is_some_and(|due| due <= now) && !wills_wait && !Mutant::WillsForgotten.is_on() {
         steps.push(Housekeeping::FireWills { limit: HOUSEKEEPING_LIMIT });
     }
     if state.oldest_offline().is_some_and(|since| since.plus_ms(keep_ms) <= now) {

@@ -17,6 +17,7 @@ use crate::{
     replica::Position,
 };
 use futures_util::future::join_all;
+use rollcall_contracts::mutants::Mutant;
 use rollcall_types::{GroupId, NodeId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -83,7 +84,10 @@ impl ReadPoints {
             confirmed.insert(asker);
         }
         let voters = handle.voter_sets();
-        if !is_quorum(&voters, &confirmed) && !self.check.confirm(ask.group, term, voters, confirmed, until).await {
+        let mutant =
+            if ask.group == GroupId::CLUSTER { Mutant::HeartbeatsWithoutQuorum } else { Mutant::PointsWithoutQuorum };
+        let is_confirmed = is_quorum(&voters, &confirmed) || mutant.is_on();
+        if !is_confirmed && !self.check.confirm(ask.group, term, voters, confirmed, until).await {
             return PointAnswer::Unavailable;
         }
         // Until an entry of its own term is applied, a leader does not know how far earlier terms had committed.

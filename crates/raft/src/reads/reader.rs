@@ -17,7 +17,7 @@ use crate::{
 use bytes::Bytes;
 use parking_lot::RwLock;
 use prost::Message as _;
-use rollcall_contracts::{StatusAnswer, StatusError, StatusInbox, trace};
+use rollcall_contracts::{StatusAnswer, StatusError, StatusInbox, mutants::Mutant, trace};
 use rollcall_presence::PartitionState;
 use rollcall_proto::{Kind, ReadPointReply, StatusReply, StatusRequest};
 use rollcall_types::{ClientId, GroupId, LogIndex, NodeId, PartitionId};
@@ -42,7 +42,7 @@ struct Inner {
     stop: CancellationToken,
     metrics: Metrics,
     pace: BatchPacing,
-    #[cfg(feature = "mutants")]
+    /// Empty but for [`Mutant::PointReused`].
     earlier_points: parking_lot::Mutex<BTreeMap<PartitionId, PointAnswer>>,
 }
 
@@ -72,7 +72,6 @@ impl Reader {
                 stop,
                 metrics,
                 pace: BatchPacing::default(),
-                #[cfg(feature = "mutants")]
                 earlier_points: parking_lot::Mutex::default(),
             }),
         }
@@ -188,8 +187,7 @@ impl Inner {
         if questions.is_empty() {
             return;
         }
-        #[cfg(feature = "mutants")]
-        if rollcall_contracts::mutants::chosen("local_reads") {
+        if Mutant::LocalReads.is_on() {
             let mut outbox = Outbox::default();
             return questions.into_iter().for_each(|(partition, q)| self.read_at(partition, 0, q, &mut outbox));
         }
@@ -221,7 +219,6 @@ impl Inner {
         };
         let mut outbox = Outbox::default();
         for ((partition, questions), answer) in questions.into_iter().zip(answers) {
-            #[cfg(feature = "mutants")]
             let answer = self.reused(partition, answer);
             match answer {
                 PointAnswer::Point { index, .. } => self.read_at(partition, index, questions, &mut outbox),
@@ -230,10 +227,9 @@ impl Inner {
         }
     }
 
-    /// The mutant `read_point_reused`: a try without an answer takes the answer of an earlier one.
-    #[cfg(feature = "mutants")]
+    /// With [`Mutant::PointReused`], a try without an answer takes the answer of an earlier one.
     fn reused(&self, partition: PartitionId, answer: PointAnswer) -> PointAnswer {
-        if !rollcall_contracts::mutants::chosen("read_point_reused") {
+        if !Mutant::PointReused.is_on() {
             return answer;
         }
         let mut earlier = self.earlier_points.lock();
@@ -285,7 +281,7 @@ impl Inner {
             let answer = StatusAnswer { online: status.online, partition, index, epoch: status.epoch, node };
             if !status.online {
                 let held = self.displaced(partition, &applied.state.presence, &question.client_id);
-                if !held.is_empty() {
+                if !held.is_empty() && !Mutant::DisplacedNotAsked.is_on() {
                     displaced.push((question, held, answer));
                     continue;
                 }

@@ -18,9 +18,10 @@ use crate::{
 };
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use openraft::vote::RaftLeaderId as _;
-use rollcall_contracts::trace;
+use rollcall_contracts::{mutants::Mutant, trace};
 use rollcall_presence::{Housekeeping, PartitionCommand};
 use rollcall_retained::{RetainedCommand, RetainedLimits};
+use rollcall_types::LogIndex;
 use std::sync::Arc;
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -122,6 +123,9 @@ impl Run {
             }
         }
         let entry = PartitionEntry { presence: command, retained, restore: None };
+        if Mutant::AcknowledgedBeforeCommit.is_on() {
+            self.answer_early(&entry.presence, std::mem::take(&mut batch_replies));
+        }
         let group = Arc::clone(&self.group);
         let metrics = self.metrics.clone();
         Some(Box::pin(async move {
@@ -150,6 +154,15 @@ impl Run {
                 }
             }
         }))
+    }
+
+    /// [`Mutant::AcknowledgedBeforeCommit`]: the outcomes that a copy of the state gives.
+    fn answer_early(&self, command: &PartitionCommand, replies: Vec<tokio::sync::oneshot::Sender<ProposeAnswer>>) {
+        let mut state = self.replica.read().state.presence.clone();
+        let outcomes = state.apply(LogIndex(state.applied_index().0 + 1), command.clone());
+        for (reply, outcomes) in replies.into_iter().zip(outcomes) {
+            let _ = reply.send(ProposeAnswer::Outcomes(outcomes));
+        }
     }
 }
 

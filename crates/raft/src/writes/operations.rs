@@ -12,7 +12,7 @@ use crate::{
 };
 use bytes::Bytes;
 use prost::Message as _;
-use rollcall_contracts::{ClaimError, ClaimGranted, trace};
+use rollcall_contracts::{ClaimError, ClaimGranted, mutants::Mutant, trace};
 use rollcall_presence::{Batch, ClaimDetails, Operation, Outcome, Refusal};
 use rollcall_proto::{Kind, ProposeReply, ProposeRequest, propose_reply};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, GroupId, NodeId, OperationNumber, Owner, PartitionId};
@@ -128,12 +128,16 @@ impl OperationQueue {
             let operations = batch_of(&waiting, self.groups.writes(GUARDED_CLAIMS));
             let count = operations.len();
             let batch = Batch { owner: self.owner, first: OperationNumber(next), operations };
+            let mutant_since = Mutant::RetryUnderNewNumber.is_on().then(tokio::time::Instant::now);
             let outcomes = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
                 outcomes = self.settle(&batch).instrument(self.span(&waiting, count)) => outcomes,
             };
             next += count as u64;
+            if mutant_since.is_some_and(|since| since.elapsed() >= PROPOSE_TRY) {
+                continue;
+            }
             let mut behind = Vec::new();
             for (queued, outcome) in waiting.drain(..count).zip(outcomes) {
                 if let Some(release) = answer(queued, outcome) {

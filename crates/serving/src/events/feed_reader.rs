@@ -4,7 +4,7 @@
 use crate::events::feeds::EventFeeds;
 use parking_lot::Mutex;
 use rollcall_broker::Broker;
-use rollcall_contracts::{ConnectionEnding as _, EndingKind};
+use rollcall_contracts::{ConnectionEnding as _, EndingKind, mutants::Mutant};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::{FeedSink, Groups, payload::LIVENESS_FORMAT_VERSION};
 use rollcall_types::{DisconnectReason, FeedPosition, GroupId, NodeId, PartitionId};
@@ -49,6 +49,9 @@ impl FeedReader {
                 // The leader keeps it for all; a will due while leadership changes may not be retained.
                 let leader = self.groups.handle(GroupId::partition(partition)).is_some_and(|own| own.is_leader());
                 self.broker.will_due(&entry.client_id, &message, leader);
+                if leader && Mutant::WillFiredByLeaderToo.is_on() {
+                    self.broker.will_due(&entry.client_id, &message, leader);
+                }
             }
         }
     }

@@ -248,7 +248,7 @@ impl Writer {
         rollcall_contracts::crash_points::pass("appended");
         self.database.flush().map_err(|error| disk("flushing the database", &error))?;
         #[cfg(feature = "mutants")]
-        if rollcall_contracts::mutants::chosen("no_sync") {
+        if rollcall_contracts::mutants::Mutant::NoSync.is_on() {
             self.sync_database = Box::new(|| Ok(()));
         }
         #[cfg(feature = "mutants")]
@@ -361,7 +361,7 @@ impl StagedGroup {
         };
         #[cfg(feature = "mutants")]
         let mark = crate::log::record::Mark {
-            vote: mark.vote.filter(|_| !rollcall_contracts::mutants::chosen("vote_not_saved")),
+            vote: mark.vote.filter(|_| !rollcall_contracts::mutants::Mutant::VoteNotSaved.is_on()),
             ..mark
         };
         let mut batch = sled::Batch::default();

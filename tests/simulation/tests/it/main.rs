@@ -3,4 +3,5 @@
 #![forbid(unsafe_code)]
 
 mod broken_rules;
+mod raft;
 mod seeds;

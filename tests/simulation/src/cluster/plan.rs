@@ -1,0 +1,160 @@
+//! What a seed decides before anything happens: how large the world is, how bad its network, which faults it meets. Each
+//! seed switches kinds of faults off, so that some runs meet one kind alone and others many at once.
+
+use crate::world::{Setting, chance::Chance, network::Weather, node::PPM};
+use rollcall_raft::GroupsConfig;
+use rollcall_types::ClientId;
+
+/// Milliseconds of simulated time.
+pub(crate) type Ms = u64;
+
+/// The kinds of faults.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Fault {
+    /// A process dies and comes back with its data directory.
+    Crash,
+    /// All processes die at once, as when the power fails.
+    CrashAll,
+    /// A process stands still, and goes on as if nothing had happened.
+    Pause,
+    /// One node is cut off from all others, in both directions or in one.
+    CutNode,
+    /// The nodes fall into two parts.
+    CutParts,
+    /// Two nodes do not reach each other, but all others.
+    CutPair,
+    /// The network loses and delays much.
+    BadNetwork,
+    /// A group gets another leader, or many one after the other.
+    Election,
+    /// A node is stopped in order and started again.
+    Drain,
+    /// A node's syncs take long.
+    SlowDisk,
+}
+
+/// All kinds.
+const FAULTS: [Fault; 10] = [
+    Fault::Crash,
+    Fault::CrashAll,
+    Fault::Pause,
+    Fault::CutNode,
+    Fault::CutParts,
+    Fault::CutPair,
+    Fault::BadNetwork,
+    Fault::Election,
+    Fault::Drain,
+    Fault::SlowDisk,
+];
+
+/// What the seed decided.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The seed.
+    pub seed: u64,
+    /// Nodes of the cluster.
+    pub nodes: u64,
+    /// Partitions.
+    pub partitions: u16,
+    /// Replicas of each.
+    pub replicas: u8,
+    /// The lease of all nodes.
+    pub lease_ms: u32,
+    /// What the file of each node says of it once that node was started again; `None`: the same.
+    pub changed_lease_ms: Option<u32>,
+    /// Client ids.
+    pub clients: u64,
+    /// Devices that share each client id, and take it over from one another.
+    pub devices_per_client: u64,
+    /// Askers of status.
+    pub askers: u64,
+    /// Longest time a device does nothing.
+    pub idle_ms_max: Ms,
+    /// Longest time a device stays connected.
+    pub stay_ms_max: Ms,
+    /// How long faults happen.
+    pub faults_ms: Ms,
+    /// Kinds that happen.
+    pub faults: Vec<Fault>,
+    /// Longest pause between two faults.
+    pub fault_every_ms_max: Ms,
+    /// The network in the fault phase, where no fault makes it worse.
+    pub weather: Weather,
+    /// Rates of the nodes' clocks, in millionths of ideal time.
+    pub clock_rates_ppm: Vec<u64>,
+    /// Entries a partition's feed keeps.
+    pub feed_entries_max: u32,
+    /// Entries between two snapshots of a group.
+    pub snapshot_every: u64,
+    /// Offline records are forgotten after this.
+    pub offline_record_keep_ms: Ms,
+}
+
+/// Two clocks may differ by ten in a thousand; each is within half of that of ideal time.
+const RATE_ERROR_PPM: u64 = 4950;
+const NODES_MAX: u64 = 5;
+
+impl Plan {
+    /// The plan of a seed.
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        // Its own chance, so that a change of the plan does not change what chance decides later.
+        let mut chance = Chance::new(seed, &[5]);
+        let nodes = chance.one_of(&[3, 3, 3, 4, NODES_MAX]);
+        let extreme = chance.per_mille(400);
+        let rates = (0..NODES_MAX).map(|_| match (extreme, chance.per_mille(500)) {
+            (true, true) => PPM + RATE_ERROR_PPM,
+            (true, false) => PPM - RATE_ERROR_PPM,
+            (false, _) => chance.between(PPM - RATE_ERROR_PPM, PPM + RATE_ERROR_PPM),
+        });
+        let clock_rates_ppm = rates.collect();
+        let mut sometimes = |most| if chance.percent(50) { chance.between(0, most) } else { 0 };
+        let weather = Weather {
+            lost_per_mille: sometimes(20),
+            late_per_mille: sometimes(20),
+            doubled_per_mille: sometimes(100),
+            ..Weather::FAIR
+        };
+        let wanted = chance.between(150, 800);
+        let mut faults: Vec<Fault> = FAULTS.into_iter().filter(|_| chance.per_mille(wanted)).collect();
+        if faults.is_empty() {
+            faults.push(chance.one_of(&FAULTS));
+        }
+        Plan {
+            seed,
+            nodes,
+            partitions: u16::try_from(chance.between(1, 3)).unwrap_or(1),
+            replicas: if chance.per_mille(850) { 3 } else { 5 },
+            lease_ms: chance.one_of(&[1000, 2000, 3000, 3000, 5000]),
+            clients: chance.below(8) + 2,
+            devices_per_client: chance.below(3) + 1,
+            askers: chance.below(4) + 2,
+            idle_ms_max: chance.between(100, 3000),
+            stay_ms_max: chance.between(200, 8000),
+            faults_ms: chance.between(8000, 25_000),
+            faults,
+            fault_every_ms_max: chance.between(300, 5000),
+            weather,
+            clock_rates_ppm,
+            feed_entries_max: u32::try_from(chance.between(100, 2000)).unwrap_or(100),
+            snapshot_every: chance.between(20, 400),
+            offline_record_keep_ms: chance.between(500, 60_000),
+            changed_lease_ms: chance.per_mille(400).then(|| chance.one_of(&[1000, 2500, 4000, 6000])),
+        }
+    }
+
+    pub(crate) fn client_ids(&self) -> impl Iterator<Item = ClientId> {
+        (0..self.clients).map(|number| ClientId::new(&format!("c{number}")).unwrap())
+    }
+
+    pub(crate) fn longest_lease_ms(&self) -> Ms {
+        self.lease_ms.max(self.changed_lease_ms.unwrap_or(0)).into()
+    }
+
+    pub(crate) fn setting(&self) -> Setting {
+        let Plan { seed, nodes, partitions, replicas, snapshot_every, lease_ms, .. } = *self;
+        let Plan { feed_entries_max, offline_record_keep_ms, .. } = *self;
+        let groups = GroupsConfig { feed_entries_max, offline_record_keep_ms, ..GroupsConfig::default() };
+        Setting { seed, nodes, partitions, holders: nodes, replicas, snapshot_every, lease_ms, groups }
+    }
+}

@@ -1,0 +1,98 @@
+//! A process that is a whole member: the parts of `crates/node/src/parts.rs` that presence depends on.
+
+use crate::{
+    cluster::surroundings::Surroundings,
+    world::{
+        journal::{Event, Journal},
+        node::{Boot, Seat},
+    },
+};
+use async_trait::async_trait;
+use rollcall_broker::{Broker, BrokerConfig, Connections, Dependencies, Extensions, MemorySessions};
+use rollcall_cluster::{LeaseTerms, Process};
+use rollcall_contracts::{OfCapacities, OfRates};
+use rollcall_controller::NodeLeaseGate;
+use rollcall_presence::FeedEntry;
+use rollcall_raft::FeedSink;
+use rollcall_serving::{Listeners, Member, MemberConfig, Serving};
+use rollcall_types::{FeedPosition, NodeId, PartitionId};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+const DRAIN_BUDGET: Duration = Duration::from_secs(2);
+
+/// Serves until it is stopped. `changed_lease_ms` is what its file says from its second start on.
+pub(super) async fn run(boot: Boot, changed_lease_ms: Option<u32>) {
+    let connections = Connections::default();
+    let Some(replication) = boot.replication(&connections).await else { return };
+    let lease_ms = changed_lease_ms.filter(|_| boot.number > 1).unwrap_or(boot.common.founding.lease_ms);
+    let config = MemberConfig {
+        directory: boot.founder().directory,
+        addresses: boot.founder().addresses.clone(),
+        process: Process::new(boot.number, &boot.founder().name.0, boot.number),
+        lease: LeaseTerms::new(lease_ms).unwrap(),
+        rates: OfRates::default(),
+        capacities: OfCapacities::default(),
+        drain_budget: DRAIN_BUDGET,
+        sys_interval: Duration::ZERO,
+    };
+    let gate = Arc::new(NodeLeaseGate::without_counter(config.lease));
+    let broker = Broker::new(
+        BrokerConfig { client_takeovers_per_minute: 0, ..BrokerConfig::default() },
+        Dependencies {
+            store: replication.presence().clone(),
+            lease: gate.clone(),
+            admission: Arc::new(Surroundings),
+            peers: Arc::new(Surroundings),
+            sessions: Arc::new(MemorySessions::default()),
+            connections,
+        },
+        Extensions::default(),
+    );
+    let member = Member::new(config, replication.clone(), broker, gate, Arc::default(), Arc::new(Surroundings));
+    replication.follow_feeds(&[Arc::new(Witness(boot.me, boot.common.journal.clone())), member.feed_reader()]);
+    boot.seat.member.get_or_init(|| member.clone());
+    boot.seat.handler.get_or_init(|| member.clone());
+    let duties = CancellationToken::new();
+    member.spawn_duties(&TaskTracker::new(), &duties);
+    boot.found(&replication).await;
+    let serving = Serving { member: &member, others: &Surroundings, leaving: &watch::Sender::new(false) };
+    serving.run(&mut &*boot.seat, boot.seat.stop.clone()).await.unwrap();
+    duties.cancel();
+    replication.hand_leadership_over().await;
+}
+
+#[async_trait]
+impl Listeners for &Seat {
+    async fn open(&mut self) -> Result<(), String> {
+        self.serves.store(true, Ordering::SeqCst);
+        Ok(())
+    }
+
+    async fn close(&mut self) {
+        self.serves.store(false, Ordering::SeqCst);
+    }
+
+    async fn shutdown(&mut self) {}
+}
+
+/// Notes what a node reads of the feeds.
+struct Witness(NodeId, Journal);
+
+impl FeedSink for Witness {
+    fn entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
+        entries.iter().for_each(|entry| self.1.note(Event::FeedRead(self.0, partition, Arc::clone(entry))));
+    }
+
+    fn gap(&self, partition: PartitionId, until: FeedPosition) {
+        self.began(partition, until);
+    }
+
+    fn began(&self, partition: PartitionId, at: FeedPosition) {
+        self.1.note(Event::FeedBegan(self.0, partition, at));
+    }
+}

@@ -1,0 +1,254 @@
+//! One run. The cluster comes up; faults happen; everything is mended and serves again in time; clients hold still, and sockets
+//! and claims agree; one node dies, and its clients with it; the rest serves.
+
+use crate::{
+    cluster::{
+        devices::{Devices, WILL_S_MAX},
+        faults::Faults,
+        plan::{Ms, Plan},
+        program,
+    },
+    judge::{
+        Judge,
+        facts::{Figures, Query},
+        invariants::{Verdict, Violation, will_fires_once::FIRED_WITHIN_MS},
+    },
+    world::{Pending, World, chance::Chance, journal::Journal},
+};
+use rollcall_broker::BrokerConfig;
+use rollcall_contracts::{
+    PresenceStore as _, StatusAnswer, StatusError,
+    mutants::{Mutant, SIMULATED},
+};
+use rollcall_types::{ClientId, GroupId, NodeId};
+use std::sync::Arc;
+
+/// From a whole network to a node that serves, beside two leases: elections, a lost registration, a heartbeat.
+const SERVES_WITHIN_MS: Ms = 8000;
+/// What was sent before everything was mended may be lost: tries that wait for it end in this time.
+const TRIES_END_MS: Ms = 2500;
+/// How long clients go on while everything is whole.
+const WHOLE_MS: Ms = 1000;
+/// A connect of a healthy cluster takes no longer, and neither does a release or a query.
+const ANSWER_WITHIN_MS: Ms = 1100;
+/// Sockets and claims agree in this time beside what reconciliation takes.
+const AGREE_WITHIN_MS: Ms = 4000;
+/// A dead node's clients are offline in this time beside the lease.
+const DEAD_WITHIN_MS: Ms = 1000;
+/// What the death of a leader may add.
+const ELECTION_WITHIN_MS: Ms = 2000;
+/// How often conditions and groups are looked at.
+const LOOK_MS: Ms = 25;
+/// Queries a second of each asker.
+const QUERIES_PER_SECOND: u64 = 15;
+/// Lines of the trace in the report of a failure.
+const LINES_REPORTED: usize = 120;
+
+/// What became of a run.
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    /// What the seed decided.
+    pub plan: Plan,
+    /// The promise that did not hold, and what contradicts it.
+    pub failure: Option<Violation>,
+    /// A number that depends on every packet.
+    pub hash: u64,
+    /// What happened, line by line.
+    pub trace: Vec<String>,
+    /// Simulated time.
+    pub simulated_ms: u64,
+    /// How much was judged.
+    pub figures: Figures,
+}
+
+impl Outcome {
+    /// The last part of the trace, and the verdict.
+    #[must_use]
+    pub fn report(&self) -> String {
+        let last = self.trace[self.trace.len().saturating_sub(LINES_REPORTED)..].join("\n");
+        format!("{last}\n{}", self.verdict())
+    }
+
+    /// One line.
+    #[must_use]
+    pub fn verdict(&self) -> String {
+        match &self.failure {
+            Some((invariant, sentence)) => format!("seed {} breaks {invariant}: {sentence}", self.plan.seed),
+            None => format!("seed {} passes, trace {:016x}", self.plan.seed, self.hash),
+        }
+    }
+}
+
+/// Runs a plan, with a broken rule if one is given.
+#[must_use]
+pub fn run(plan: Plan, mutant: Option<Mutant>) -> Outcome {
+    SIMULATED.set(mutant);
+    let (journal, changed_lease_ms) = (Journal::kept(), plan.changed_lease_ms);
+    let program = move |boot| Box::pin(program::run(boot, changed_lease_ms)) as _;
+    let mut world = World::running(&plan.setting(), journal.clone(), Arc::new(program));
+    world.nodes.values_mut().zip(&plan.clock_rates_ppm).for_each(|(node, rate)| node.rate_ppm = *rate);
+    let (devices, judge) = (Devices::new(&plan, journal.clone()), Judge::new(plan.partitions, journal));
+    let chance = Chance::new(plan.seed, &[7]);
+    let mut run = Run { plan, world, judge, devices, chance, phase: Phase::Unsettled, asked: Vec::new() };
+    let failure = run.phases().err();
+    let Run { plan, world, judge, .. } = run;
+    Outcome {
+        plan,
+        failure,
+        hash: world.trace().0,
+        simulated_ms: world.elapsed(),
+        figures: judge.figures(),
+        trace: judge.trace,
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Queries may be refused.
+    Unsettled,
+    /// Every query must be answered.
+    Whole,
+    /// The same, and devices and askers hold still.
+    Quiet,
+}
+
+type Answer = Pending<Result<StatusAnswer, StatusError>>;
+
+struct Run {
+    plan: Plan,
+    world: World,
+    judge: Judge,
+    devices: Devices,
+    chance: Chance,
+    phase: Phase,
+    /// Queries under way, and in which phase they were asked.
+    asked: Vec<(Query, Phase, Answer)>,
+}
+
+impl Run {
+    fn phases(&mut self) -> Verdict {
+        self.all_serve()?;
+        self.world.weather(self.plan.weather);
+        let mut faults = Faults::new(&self.world);
+        for _ in 0..self.plan.faults_ms {
+            if let Some(fault) = faults.step(&mut self.world, &self.plan) {
+                self.judge.note(&self.world, &fault);
+            }
+            self.step()?;
+        }
+        self.judge.note(&self.world, "everything is mended");
+        faults.mend(&mut self.world);
+        self.pass(TRIES_END_MS)?;
+        self.all_serve()?;
+        self.phase = Phase::Whole;
+        self.probe()?;
+        self.pass(WHOLE_MS)?;
+
+        self.phase = Phase::Quiet;
+        let reconciled_ms = BrokerConfig::default().reconcile_grace_ms + 2 * self.plan.longest_lease_ms();
+        self.within(reconciled_ms + AGREE_WITHIN_MS, |run| run.judge.converged())?;
+        self.plan.clone().client_ids().try_for_each(|client_id| self.ask_everywhere(&client_id))?;
+        self.death()?;
+        self.within(WILL_S_MAX * 1000 + FIRED_WITHIN_MS, |run| run.judge.at_the_end(&run.world))
+    }
+
+    /// One node dies for good. Its clients are offline within the promised time, and the others serve.
+    fn death(&mut self) -> Verdict {
+        let node = self.chance.between(1, self.plan.nodes);
+        let leads = self.world.leader_of(GroupId::CLUSTER).is_none_or(|leader| leader == node);
+        let within_ms = self.plan.longest_lease_ms() + DEAD_WITHIN_MS + if leads { ELECTION_WITHIN_MS } else { 0 };
+        self.judge.note(&self.world, &format!("node {node} dies for good"));
+        self.world.crash(node);
+        self.pass(within_ms)?;
+        self.judge.node_is_dead(NodeId(node))?;
+        self.all_serve()?;
+        self.probe()
+    }
+
+    /// A millisecond goes by, and is judged.
+    fn step(&mut self) -> Verdict {
+        if self.phase != Phase::Quiet {
+            self.devices.step(&self.world, &self.plan);
+            if self.chance.per_mille(self.plan.askers * QUERIES_PER_SECOND) {
+                let (node, client) = (self.chance.between(1, self.plan.nodes), self.chance.below(self.plan.clients));
+                let client_id = self.plan.client_ids().nth(client.try_into().unwrap()).unwrap();
+                self.ask(node, client_id);
+            }
+        }
+        self.world.tick();
+        self.judge.step(&self.world)?;
+        if self.world.elapsed().is_multiple_of(LOOK_MS) {
+            self.world.look();
+        }
+        for (query, phase, pending) in std::mem::take(&mut self.asked) {
+            match pending.outcome() {
+                None => self.asked.push((query, phase, pending)),
+                Some(Some(Ok(answer))) => self.judge.answered(&self.world, &query, &answer)?,
+                Some(refusal) => served(phase == Phase::Unsettled, || format!("{query:?} ends with {refusal:?}"))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn pass(&mut self, ms: Ms) -> Verdict {
+        (0..ms).try_for_each(|_| self.step())
+    }
+
+    /// Time goes by until this holds.
+    fn within(&mut self, ms: Ms, holds: impl Fn(&Run) -> Verdict) -> Verdict {
+        for _ in 0..ms / LOOK_MS {
+            if holds(self).is_ok() {
+                break;
+            }
+            self.pass(LOOK_MS)?;
+        }
+        holds(self)
+    }
+
+    fn ask(&mut self, node: u64, client_id: ClientId) {
+        let query = self.judge.asked(&self.world, NodeId(node), client_id.clone());
+        let pending = self.world.on(node, |node| async move { node.presence().status(client_id).await });
+        self.asked.push((query, self.phase, pending));
+    }
+
+    fn living(&self) -> Vec<u64> {
+        (1..=self.plan.nodes).filter(|node| self.world.runs(*node)).collect()
+    }
+
+    fn ask_everywhere(&mut self, client_id: &ClientId) -> Verdict {
+        self.living().into_iter().for_each(|node| self.ask(node, client_id.clone()));
+        let answered = |run: &Run| run.asked.iter().all(|(query, ..)| query.client_id != *client_id);
+        self.within(ANSWER_WITHIN_MS, |run| served(answered(run), || format!("no answer about {client_id}")))
+    }
+
+    /// Waits until every node that runs is ready.
+    fn all_serve(&mut self) -> Verdict {
+        self.within(SERVES_WITHIN_MS + 2 * self.plan.longest_lease_ms(), |run| {
+            run.world.nodes.values().filter(|node| node.runs()).try_for_each(|node| {
+                let reasons = node.member().map(|member| node.at_its_time(|| member.not_ready()));
+                served(reasons == Some(Vec::new()), || format!("node {} is not ready: {reasons:?}", node.id))
+            })
+        })
+    }
+
+    /// A client that nobody else uses connects to each node and leaves, and is asked about everywhere.
+    fn probe(&mut self) -> Verdict {
+        let probe = ClientId::new("probe").unwrap();
+        for node in self.living() {
+            let socket = self.devices.connect(&self.world, node, probe.clone());
+            self.within(ANSWER_WITHIN_MS, |_| served(socket.has_connack(), || format!("node {node} lets nobody in")))?;
+            self.ask_everywhere(&probe)?;
+            socket.disconnect(0);
+            self.within(ANSWER_WITHIN_MS, |run| {
+                served(!run.judge.is_online(&probe), || format!("node {node} releases nobody"))
+            })?;
+            self.ask_everywhere(&probe)?;
+        }
+        Ok(())
+    }
+}
+
+/// Where every group has a majority that hears each other, every node that runs serves connects and queries.
+fn served(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict {
+    if holds { Ok(()) } else { Err(("majority_serves", otherwise())) }
+}
