@@ -19,7 +19,7 @@ use crate::{
 use parking_lot::Mutex;
 use rollcall_contracts::{
     Admission, CapacityLimit, ConnectionEnding, DeliveryTarget, EndingKind, EnhancedAuthenticator, EventProgress,
-    LeaseGate, NodeDelivery, OwnerLinks, PartTaken, PeerPublisher, PresenceStore, Recorded, RouteBoard, SessionLinks,
+    LeaseGate, NodeDelivery, OwnerLinks, PartTaken, PeerPublisher, PresenceStore, Recorded, SessionLinks,
 };
 use rollcall_session::{Order, QueueMemory};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, Message};

@@ -1,7 +1,8 @@
 //! The account that a verb asks with.
 
-use crate::{failure::Failure, http::basic};
+use crate::failure::Failure;
 use clap::Args;
+use rollcall_client::http::basic;
 use rollcall_node::config::read_secret;
 use std::path::PathBuf;
 

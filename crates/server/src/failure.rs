@@ -24,3 +24,9 @@ impl Failure {
         &self.0
     }
 }
+
+impl From<String> for Failure {
+    fn from(sentence: String) -> Self {
+        Failure::new(sentence)
+    }
+}

@@ -10,11 +10,9 @@ mod completions;
 mod configuration;
 mod demo;
 mod failure;
-mod http;
 mod inspect;
 mod log_directives;
 mod management;
-mod mqtt;
 mod open_files;
 mod output;
 mod process_usage;
@@ -25,9 +23,6 @@ mod telemetry;
 mod utc;
 mod watch;
 mod web_client;
-
-#[cfg(test)]
-mod in_test_server;
 
 use bench::arguments::BenchCommand;
 use clap::Parser;

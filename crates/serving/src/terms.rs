@@ -12,7 +12,7 @@ use crate::{
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, LivenessChange, Objection, Registration};
-use rollcall_contracts::{QuotaShare as _, mutants::Mutant};
+use rollcall_contracts::mutants::Mutant;
 use rollcall_controller::{LeaseEnd, LeaseRenewal, renew_lease};
 use rollcall_session::Order;
 use rollcall_types::{DisconnectReason, Incarnation, NodeId, Owner};

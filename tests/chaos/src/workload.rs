@@ -7,9 +7,9 @@ use crate::messengers::{self, LISTENERS, MEMBERS, PUBLISHERS};
 use crate::readers::read;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use rollcall_test_cluster::config::Addresses;
 use rollcall_test_cluster::deadline;
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, kind};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind};
+use rollcall_test_cluster::{config::Addresses, mqtt::user_connect};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -301,7 +301,7 @@ impl Holder<'_> {
         };
         let number = self.shared.connections.fetch_add(1, Ordering::SeqCst);
         line.connection = Some(number);
-        let sent = connection.send(&Connect::new(version, key).keep_alive(KEEP_ALIVE_S).encode());
+        let sent = connection.send(&user_connect(version, key).keep_alive(KEEP_ALIVE_S).bytes());
         let arrival = sent.map(|()| connection.next(CONNACK_WITHIN));
         match arrival {
             Ok(Arrival::Packet(packet)) if packet.kind() == kind::CONNACK && packet.body.get(1) == Some(&0) => {

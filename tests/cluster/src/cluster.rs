@@ -1,6 +1,5 @@
 //! A cluster of processes, what it answers, and its end.
 
-use crate::config::{Addresses, FORBIDDEN_USER, Options, USER, toml};
 use crate::deadline::until;
 use crate::disk::Disk;
 use crate::http::{self, Response, basic, status_target};
@@ -8,6 +7,10 @@ use crate::mqtt::{Connect, Connection, Version};
 use crate::network::Network;
 use crate::node::Node;
 use crate::turns::Turn;
+use crate::{
+    config::{Addresses, FORBIDDEN_USER, Options, USER, toml},
+    mqtt::user_connect,
+};
 use crate::{metrics, ports};
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -284,7 +287,7 @@ impl Cluster {
     /// Connects a device over TCP at a node: MQTT 5, clean, five minutes of keep-alive.
     #[must_use]
     pub fn connect(&self, place: usize, client_id: &str) -> Connection {
-        self.connect_as(place, &Connect::new(Version::V5, client_id))
+        self.connect_as(place, &user_connect(Version::V5, client_id))
     }
 
     /// The same at a node that may not let it in yet.
@@ -292,7 +295,7 @@ impl Cluster {
     /// # Errors
     /// What the device got instead of a connection.
     pub fn try_connect(&self, place: usize, client_id: &str) -> Result<Connection, String> {
-        let connect = Connect::new(Version::V5, client_id);
+        let connect = user_connect(Version::V5, client_id);
         let connected = Connection::connect(self.nodes[place].addresses.mqtt, &connect);
         connected.map(|(connection, _)| connection).map_err(|refused| format!("{refused:?}"))
     }
@@ -301,7 +304,7 @@ impl Cluster {
     #[must_use]
     pub fn connect_as(&self, place: usize, connect: &Connect) -> Connection {
         let (connection, _) = Connection::connect(self.nodes[place].addresses.mqtt, connect)
-            .unwrap_or_else(|refused| panic!("{} at {}: {refused:?}", connect.client_id, self.nodes[place].name));
+            .unwrap_or_else(|refused| panic!("{} at {}: {refused:?}", connect.client_id(), self.nodes[place].name));
         connection
     }
 

@@ -1,7 +1,11 @@
-//! A raw HTTP client: what was sent and what came back, byte for byte.
+//! One request on a blocking socket of its own, and its answer byte for byte.
 
 use crate::mqtt::{Identity, tls};
-use base64::Engine;
+pub use rollcall_client::http::basic;
+use rollcall_client::http::{
+    encode_segment,
+    response::{BodyEnd, decode_chunks, parse_head},
+};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -36,24 +40,10 @@ impl Response {
     }
 }
 
-/// The value of an `Authorization` header.
-#[must_use]
-pub fn basic(user: &str, password: &str) -> String {
-    format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}")))
-}
-
-/// The target of a status query, with every byte of the id but letters and digits percent-encoded.
+/// The target of a status query.
 #[must_use]
 pub fn status_target(client_id: &str) -> String {
-    let mut encoded = String::new();
-    for byte in client_id.bytes() {
-        if byte.is_ascii_alphanumeric() {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    format!("/client-id/{encoded}/status")
+    format!("/client-id/{}/status", encode_segment(client_id))
 }
 
 /// Sends one request with these header lines and no body, over HTTP/1.1.
@@ -75,15 +65,8 @@ pub fn request_within(
     headers: &[(&str, &str)],
     within: Duration,
 ) -> Result<Response, String> {
-    let mut head = format!("{method} {target} HTTP/1.1\r\nHost: {to}\r\nConnection: close\r\n");
-    for (name, value) in headers {
-        head.push_str(&format!("{name}: {value}\r\n"));
-    }
-    if method == "POST" || method == "PUT" {
-        head.push_str("Content-Length: 0\r\n");
-    }
-    head.push_str("\r\n");
-    exchange_within(to, head.as_bytes(), method != "HEAD", within)
+    let body = matches!(method, "POST" | "PUT").then_some(&[][..]);
+    exchange_within(to, &written(to, method, target, headers, body), method != "HEAD", within)
 }
 
 /// Sends one POST with a JSON body, over HTTP/1.1.
@@ -113,12 +96,7 @@ pub fn post_json_within(
 /// # Errors
 /// A sentence, when there is no connection or no whole answer in time.
 pub fn post(to: SocketAddr, target: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<Response, String> {
-    let mut request = format!("POST {target} HTTP/1.1\r\nHost: {to}\r\nConnection: close\r\n");
-    for (name, value) in headers {
-        request.push_str(&format!("{name}: {value}\r\n"));
-    }
-    request.push_str(&format!("Content-Length: {}\r\n\r\n", body.len()));
-    exchange(to, &[request.as_bytes(), body].concat(), true)
+    exchange(to, &written(to, "POST", target, headers, Some(body)), true)
 }
 
 /// Sends a JSON body by any method, over HTTP/1.1.
@@ -133,15 +111,6 @@ pub fn send_json(
     body: &str,
 ) -> Result<Response, String> {
     exchange(to, &json_request(to, method, target, headers, body), true)
-}
-
-fn json_request(to: SocketAddr, method: &str, target: &str, headers: &[(&str, &str)], body: &str) -> Vec<u8> {
-    let mut head = format!("{method} {target} HTTP/1.1\r\nHost: {to}\r\nConnection: close\r\n");
-    for (name, value) in headers {
-        head.push_str(&format!("{name}: {value}\r\n"));
-    }
-    head.push_str(&format!("Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}", body.len()));
-    head.into_bytes()
 }
 
 /// Sends one request with these header lines and no body over TLS, to `localhost`, whose certificate this authority signed;
@@ -160,11 +129,7 @@ pub fn request_tls(
     let tcp = TcpStream::connect_timeout(&to, ANSWER_WITHIN).map_err(sentence)?;
     tcp.set_read_timeout(Some(ANSWER_WITHIN)).map_err(sentence)?;
     let mut stream = tls::over(tcp, authority, identity)?;
-    let lines: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-    let head = format!(
-        "{method} {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 0\r\n{lines}\r\n"
-    );
-    stream.write_all(head.as_bytes()).map_err(sentence)?;
+    stream.write_all(&written("localhost", method, target, headers, Some(&[]))).map_err(sentence)?;
     let mut answer = Vec::new();
     // A server may close without a word of TLS; what came before it still counts.
     let _closed = stream.read_to_end(&mut answer);
@@ -195,61 +160,34 @@ fn exchange_within(to: SocketAddr, bytes: &[u8], has_body: bool, within: Duratio
     parse(&answer, has_body).ok_or_else(|| format!("{to} answered: {:?}", String::from_utf8_lossy(&answer)))
 }
 
+fn json_request(to: SocketAddr, method: &str, target: &str, headers: &[(&str, &str)], body: &str) -> Vec<u8> {
+    written(to, method, target, &[headers, &[("Content-Type", "application/json")]].concat(), Some(body.as_bytes()))
+}
+
+fn written(
+    host: impl std::fmt::Display,
+    method: &str,
+    target: &str,
+    headers: &[(&str, &str)],
+    body: Option<&[u8]>,
+) -> Vec<u8> {
+    let mut lines: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+    lines.extend(body.map(|body| format!("Content-Length: {}\r\n", body.len())));
+    let head = format!("{method} {target} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n{lines}\r\n");
+    [head.as_bytes(), body.unwrap_or_default()].concat()
+}
+
 fn parse(answer: &[u8], has_body: bool) -> Option<Response> {
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n")?;
-    let head = std::str::from_utf8(&answer[..end]).ok()?;
-    let mut lines = head.split("\r\n");
-    let mut status_line = lines.next()?.splitn(3, ' ');
-    let version = status_line.next()?.to_owned();
-    let status = status_line.next()?.parse().ok()?;
-    let headers: Vec<(String, String)> = lines
-        .filter_map(|line| line.split_once(':'))
-        .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
-        .collect();
-    let rest = &answer[end + 4..];
-    let value = |name: &str| headers.iter().find(|(n, _)| n == name).map(|(_, value)| value.as_str());
-    let body = if !has_body {
-        rest.to_vec()
-    } else if value("transfer-encoding").is_some_and(|coding| coding.eq_ignore_ascii_case("chunked")) {
-        unchunked(rest)?
-    } else if let Some(length) = value("content-length") {
-        rest.get(..length.parse().ok()?)?.to_vec()
-    } else {
-        rest.to_vec()
-    };
-    Some(Response { status, version, headers, body })
-}
-
-fn unchunked(mut rest: &[u8]) -> Option<Vec<u8>> {
+    let head = parse_head(answer, 0).ok()??;
+    let (lines, rest) = answer.split_at(head.bytes);
+    let lines = std::str::from_utf8(lines).ok()?;
+    let fields = lines.lines().skip(1).filter_map(|line| line.split_once(':'));
+    let headers = fields.map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned())).collect();
     let mut body = Vec::new();
-    loop {
-        let line = rest.windows(2).position(|two| two == b"\r\n")?;
-        let size = std::str::from_utf8(&rest[..line]).ok()?.split(';').next()?.trim();
-        let size = usize::from_str_radix(size, 16).ok()?;
-        rest = &rest[line + 2..];
-        if size == 0 {
-            return Some(body);
-        }
-        body.extend_from_slice(rest.get(..size)?);
-        rest = rest.get(size + 2..)?;
+    match head.body {
+        BodyEnd::Chunked if has_body => _ = decode_chunks(rest, &mut body).ok()??,
+        BodyEnd::Length(length) if has_body => body.extend(rest.get(..length)?),
+        _ => body.extend(rest),
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn answers_are_read_with_length_and_in_chunks() {
-        let plain = parse(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nX-A: b\r\n\r\nokrest", true).unwrap();
-        assert_eq!((plain.status, plain.body.as_slice(), plain.header("x-a")), (200, &b"ok"[..], Some("b")));
-        let chunks = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n";
-        assert_eq!(parse(chunks, true).unwrap().body, b"abcde");
-        assert_eq!(parse(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok", true), None);
-    }
-
-    #[test]
-    fn ids_are_encoded_byte_by_byte() {
-        assert_eq!(status_target("a/b +%😀"), "/client-id/a%2Fb%20%2B%25%F0%9F%98%80/status");
-    }
+    Some(Response { status: head.status, version: lines.split(' ').next()?.to_owned(), headers, body })
 }

@@ -1,8 +1,6 @@
 //! The ways in which a broker can be broken: each spoils one behaviour, packet by packet.
 
-use crate::bytes::{Version, kind, packet};
-use crate::client::Packet;
-use crate::properties;
+use rollcall_client::mqtt::{Packet, Version, kind, packet, properties};
 
 /// Properties, in words and as bytes.
 pub type Given = (&'static str, &'static [u8]);
@@ -232,8 +230,8 @@ fn turn(byte: Option<&mut u8>, mask: u8) {
 #[cfg(test)]
 mod tests {
     use super::{Breakage, Fate, Spoiler};
-    use crate::bytes::{Version, kind};
-    use crate::client::Packet;
+    use rollcall_client::mqtt::Packet;
+    use rollcall_client::mqtt::{Version, kind};
 
     #[test]
     fn exactly_the_named_type_is_spoiled() {

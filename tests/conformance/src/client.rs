@@ -1,54 +1,19 @@
-//! A client that sends what it is told and reads packet after packet, each within a deadline.
+//! A connection with expectations: each returns a sentence where the broker does not meet it.
 
 use crate::Outcome;
-use crate::bytes::{Connect, DISCONNECT, PINGREQ, Publish, Version, kind, read_variable, subscribe};
-use std::io::{ErrorKind, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use rollcall_client::mqtt::{Connect, DISCONNECT, PINGREQ, Packet, Publish, Version, kind, read_variable, subscribe};
+use rollcall_test_cluster::mqtt::{Arrival, Connection};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 /// Packets read while waiting for a certain one, at most.
 const PACKETS_MAX: usize = 1_000;
 
-/// One packet as it came.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Packet {
-    /// Type and flags.
-    pub first: u8,
-    /// Everything after the remaining length.
-    pub body: Vec<u8>,
-}
-
-impl Packet {
-    /// The type, one of [`kind`].
-    #[must_use]
-    pub fn kind(&self) -> u8 {
-        self.first >> 4
-    }
-
-    /// The packet identifier at the beginning of most packets.
-    #[must_use]
-    pub fn id(&self) -> u16 {
-        u16::from_be_bytes([self.body.first().copied().unwrap_or(0), self.body.get(1).copied().unwrap_or(0)])
-    }
-}
-
-/// What reading came to.
-#[derive(Debug)]
-pub enum Arrival {
-    /// A packet.
-    Packet(Packet),
-    /// The other side ended the connection.
-    Closed,
-    /// Nothing in time.
-    Nothing,
-}
-
 /// A connection.
 pub struct Client {
-    stream: TcpStream,
+    connection: Connection,
     version: Version,
     patience: Duration,
-    unread: Vec<u8>,
 }
 
 impl Client {
@@ -57,15 +22,13 @@ impl Client {
     /// # Errors
     /// A sentence, when there is none.
     pub fn open(to: SocketAddr, version: Version, patience: Duration) -> Result<Self, String> {
-        let stream = TcpStream::connect_timeout(&to, patience).map_err(|error| format!("no TCP: {error}"))?;
-        stream.set_nodelay(true).map_err(|error| error.to_string())?;
-        Ok(Client { stream, version, patience, unread: Vec::new() })
+        Ok(Client { connection: Connection::open(to, version)?, version, patience })
     }
 
     /// Sends bytes. That the other side is gone is seen at the next reading.
     pub fn send(&mut self, bytes: &[u8]) {
         // A broker may close in the middle of a wrong packet.
-        drop(self.stream.write_all(bytes));
+        drop(self.connection.send(bytes));
     }
 
     /// Sends a PUBLISH.
@@ -78,37 +41,12 @@ impl Client {
     /// # Errors
     /// A sentence, when the bytes are no packet.
     pub fn receive(&mut self) -> Result<Arrival, String> {
-        let until = Instant::now() + self.patience;
-        loop {
-            if let Some(packet) = self.take()? {
-                return Ok(Arrival::Packet(packet));
+        match self.connection.next(self.patience) {
+            Arrival::Closed(rest) if rest.len() > 5 && read_variable(&rest[1..]).is_none() => {
+                Err("a remaining length of five bytes".to_owned())
             }
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Ok(Arrival::Nothing);
-            }
-            self.stream.set_read_timeout(Some(left)).map_err(|error| error.to_string())?;
-            let mut bytes = [0; 4_096];
-            match self.stream.read(&mut bytes) {
-                Ok(0) => return Ok(Arrival::Closed),
-                Ok(count) => self.unread.extend(&bytes[..count]),
-                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
-                Err(_) => return Ok(Arrival::Closed),
-            }
+            arrival => Ok(arrival),
         }
-    }
-
-    fn take(&mut self) -> Result<Option<Packet>, String> {
-        let Some((length, used)) = self.unread.get(1..).and_then(read_variable) else {
-            return if self.unread.len() > 5 { Err("a remaining length of five bytes".to_owned()) } else { Ok(None) };
-        };
-        let end = 1 + used + length;
-        if self.unread.len() < end {
-            return Ok(None);
-        }
-        let packet = Packet { first: self.unread[0], body: self.unread[1 + used..end].to_vec() };
-        self.unread.drain(..end);
-        Ok(Some(packet))
     }
 
     /// The next packet, which must be of this type.
@@ -174,7 +112,7 @@ impl Client {
     pub fn is_closed(&mut self) -> Outcome {
         loop {
             match self.receive()? {
-                Arrival::Closed => return Ok(()),
+                Arrival::Closed(_) => return Ok(()),
                 Arrival::Packet(packet) if packet.kind() == kind::DISCONNECT && self.version == Version::V5 => {}
                 other => return Err(format!("wanted the connection's end, got {other:?}")),
             }
@@ -187,7 +125,7 @@ impl Client {
     /// A sentence, when it does not.
     pub fn is_refused(&mut self) -> Outcome {
         match self.receive()? {
-            Arrival::Closed => Ok(()),
+            Arrival::Closed(_) => Ok(()),
             Arrival::Packet(Packet { first: 0x20, body }) if body.first() == Some(&0) && body.get(1) != Some(&0) => {
                 self.is_closed()
             }
@@ -213,7 +151,7 @@ impl Client {
         let arrival = self.receive();
         self.patience = patience;
         match arrival? {
-            Arrival::Nothing => Ok(()),
+            Arrival::Silence => Ok(()),
             other => Err(format!("wanted silence, got {other:?}")),
         }
     }
@@ -239,15 +177,15 @@ impl Client {
     /// A sentence, when the other side does not end.
     pub fn leave(mut self) -> Outcome {
         self.send(&DISCONNECT);
-        drop(self.stream.shutdown(Shutdown::Write));
+        self.connection.finish_sending();
         match self.until(u8::MAX) {
-            Err(sentence) if sentence.ends_with("Closed") => Ok(()),
+            Err(sentence) if sentence.contains("got Closed") => Ok(()),
             other => Err(format!("wanted the end after DISCONNECT, got {other:?}")),
         }
     }
 
     /// Is gone without a word.
     pub fn vanish(self) {
-        drop(self.stream.shutdown(Shutdown::Both));
+        drop(self.connection);
     }
 }

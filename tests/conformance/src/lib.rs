@@ -10,11 +10,9 @@
 
 pub mod awaited;
 pub mod breakage;
-pub mod bytes;
 pub mod client;
 pub mod numbers;
 pub mod page;
-pub mod properties;
 pub mod proxy;
 pub mod run;
 pub mod statement;

@@ -1,6 +1,6 @@
 //! Which numbered statements there are in each standard: what the table must have, and no more.
 
-use crate::bytes::Version;
+use rollcall_client::mqtt::Version;
 
 /// Sections of 3.1.1 with the number of their last statement; they count from 1. Two numbers are misprinted there, with a
 /// dot and a hyphen in other places; it is the digits that count.

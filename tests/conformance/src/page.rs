@@ -1,9 +1,9 @@
 //! `docs/reference/mqtt-conformance.md`, from the table.
 
-use crate::bytes::Version;
 use crate::run::is_awaited;
 use crate::statement::{Seen, Statement, version_name};
 use crate::statements;
+use rollcall_client::mqtt::Version;
 
 /// Where the page is, from the workspace's root.
 pub const PAGE: &str = "docs/reference/mqtt-conformance.md";

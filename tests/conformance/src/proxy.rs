@@ -1,10 +1,9 @@
 //! A broken broker: a node behind a relay that spoils exactly one behaviour.
 
 use crate::breakage::{Breakage, Fate, Spoiler};
-use crate::bytes::{Version, kind, read_variable};
-use crate::client::Packet;
 use crate::websocket;
 use crate::world::Place;
+use rollcall_client::mqtt::{Packet, Version, kind, read_variable};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -110,7 +109,7 @@ fn to_broker(mut client: TcpStream, mut broker: TcpStream, link: &Link) {
     let mut spoiler = Spoiler::default();
     let mut unread = Vec::new();
     while read_more(&mut client, &mut unread) {
-        while let Some(asked) = take(&mut unread) {
+        while let Some(asked) = Packet::take(&mut unread) {
             if asked.kind() == kind::CONNECT && asked.body.get(6) == Some(&5) {
                 link.is_v5.store(true, Ordering::SeqCst);
             }
@@ -134,7 +133,7 @@ fn to_client(mut broker: TcpStream, mut client: TcpStream, link: &Link) {
     let mut spoiler = Spoiler::default();
     let mut unread = Vec::new();
     while read_more(&mut broker, &mut unread) {
-        while let Some(sent) = take(&mut unread) {
+        while let Some(sent) = Packet::take(&mut unread) {
             match spoiler.for_client(link.breakage, link.version(), sent) {
                 Fate::On(bytes) | Fate::Answered(bytes) => drop(client.write_all(&bytes)),
                 Fate::Closed => drop(client.shutdown(Shutdown::Both)),
@@ -155,16 +154,4 @@ pub(crate) fn read_more(from: &mut TcpStream, unread: &mut Vec<u8>) -> bool {
         }
         _ => false,
     }
-}
-
-/// The first whole packet, taken out.
-pub(crate) fn take(unread: &mut Vec<u8>) -> Option<Packet> {
-    let (length, used) = read_variable(unread.get(1..)?)?;
-    let end = 1 + used + length;
-    if unread.len() < end {
-        return None;
-    }
-    let packet = Packet { first: unread[0], body: unread[1 + used..end].to_vec() };
-    unread.drain(..end);
-    Some(packet)
 }

@@ -1,11 +1,11 @@
 //! Running the table: all statements against a broker, a few at a time, and each against the broker broken for it.
 
 use crate::breakage::Breakage;
-use crate::bytes::Version;
 use crate::proxy::Proxy;
 use crate::statement::{Seen, Statement};
 use crate::world::{Place, World};
 use crate::{Outcome, awaited};
+use rollcall_client::mqtt::Version;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

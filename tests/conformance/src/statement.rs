@@ -2,8 +2,8 @@
 
 use crate::Outcome;
 use crate::breakage::Breakage;
-use crate::bytes::Version;
 use crate::world::World;
+use rollcall_client::mqtt::Version;
 
 /// A statement.
 #[derive(Clone, Copy, Debug)]

@@ -1,7 +1,8 @@
 //! Between a client and a broker that is broken towards WebSockets: frames are looked at on the way.
 
 use crate::breakage::Breakage;
-use crate::proxy::{read_more, take};
+use crate::proxy::read_more;
+use rollcall_client::mqtt::Packet;
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
 
@@ -75,7 +76,7 @@ fn spoiled(breakage: Breakage, mut frame: Vec<u8>) -> Vec<u8> {
             let (head, masked) = frame.split_at(SHORT_HEAD);
             let mut payload: Vec<u8> =
                 masked.iter().zip(head[2..].iter().cycle()).map(|(byte, mask)| byte ^ mask).collect();
-            if take(&mut payload).is_none() || !payload.is_empty() {
+            if Packet::take(&mut payload).is_none() || !payload.is_empty() {
                 return Vec::new();
             }
         }

@@ -1,7 +1,8 @@
 //! Where a test happens: two places of a broker, a version, and names nobody else uses.
 
-use crate::bytes::{Connect, Version};
 use crate::client::Client;
+use rollcall_client::mqtt::{Connect, Version};
+use rollcall_test_cluster::mqtt::user_connect;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -48,7 +49,7 @@ impl World {
     /// A clean CONNECT.
     #[must_use]
     pub fn connect(&self, id: &str) -> Connect {
-        Connect::new(self.version, &self.name(id))
+        user_connect(self.version, &self.name(id))
     }
 
     /// A TCP connection at A on which nothing was sent yet.

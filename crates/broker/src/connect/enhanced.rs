@@ -3,8 +3,7 @@
 
 use crate::{Broker, Connection, Peer, connect::expiry::Expiries, metrics::Metrics};
 use rollcall_contracts::{
-    Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator, Rated,
-    name_tried,
+    Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, Rated, name_tried,
 };
 use rollcall_session::{AuthAnswer, Authenticating, ConnectRefusal};
 use std::{fmt, sync::Arc};

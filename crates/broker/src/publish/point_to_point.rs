@@ -2,7 +2,7 @@
 //! the presence store, and the message goes straight to that node. Whoever is subscribed to the topic gets it as any other.
 
 use crate::{Broker, Connection, metrics::DropReason, publish::backpressure::Slow};
-use rollcall_contracts::{CallError, OwnerLinks};
+use rollcall_contracts::CallError;
 use rollcall_session::{Delivery, PublishVerdict};
 use rollcall_types::{ClientId, Epoch, Message};
 use std::sync::Arc;

@@ -8,6 +8,8 @@ use tokio::{
     time::timeout,
 };
 
+pub(crate) use rollcall_client::mqtt::packet;
+
 pub(crate) const PINGREQ: &[u8] = b"\xc0\x00";
 pub(crate) const PINGRESP: &[u8] = b"\xd0\x00";
 pub(crate) const DISCONNECT: &[u8] = b"\xe0\x00";
@@ -68,22 +70,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         self.send(PINGREQ).await;
         assert_eq!(self.exactly(2).await, PINGRESP);
     }
-}
-
-/// A packet from its first byte and body.
-pub(crate) fn packet(first: u8, body: &[u8]) -> Vec<u8> {
-    let mut packet = vec![first];
-    let mut len = body.len();
-    loop {
-        let low = u8::try_from(len & 0x7F).unwrap();
-        len >>= 7;
-        packet.push(if len > 0 { low | 0x80 } else { low });
-        if len == 0 {
-            break;
-        }
-    }
-    packet.extend_from_slice(body);
-    packet
 }
 
 pub(crate) fn text(text: &str) -> Vec<u8> {

@@ -7,6 +7,7 @@ use crate::{
     config::{BootstrapUser, Config, Secret},
 };
 use async_trait::async_trait;
+use rollcall_client::mqtt::packet;
 use rollcall_contracts::{
     Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator, Role,
 };
@@ -68,10 +69,6 @@ fn properties(data: &[u8]) -> Vec<u8> {
     bytes.push(u8::try_from(data.len()).unwrap());
     bytes.extend(data);
     bytes
-}
-
-fn packet(first: u8, body: &[u8]) -> Vec<u8> {
-    [&[first, u8::try_from(body.len()).unwrap()], body].concat()
 }
 
 fn connect(data: &[u8]) -> Vec<u8> {

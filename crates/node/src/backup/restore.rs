@@ -12,9 +12,7 @@ use rollcall_backup::{BackupFileError, BackupHead, BackupReader, Part};
 use rollcall_cluster::{
     Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, LivenessChange, RestoreStep,
 };
-use rollcall_contracts::{
-    ClientsQuestion, FilePieces, PresenceQueries as _, RestoreError, Restored, RetainedPlace, RetainedStore as _,
-};
+use rollcall_contracts::{ClientsQuestion, FilePieces, RestoreError, Restored, RetainedPlace, RetainedStore as _};
 use rollcall_raft::{Replication, RestoreOutcome, RestorePart, RestoreProposal, account_steps, partition_parts};
 use rollcall_types::{BackupId, ClusterTime, Incarnation, NodeId, PartitionId};
 use std::{sync::Arc, time::Duration};

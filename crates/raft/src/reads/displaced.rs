@@ -5,7 +5,7 @@ use crate::{config::READ_TRY, groups::Groups};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message as _;
-use rollcall_contracts::{CallError, ConnectionEnding, EndingKind};
+use rollcall_contracts::{CallError, EndingKind};
 use rollcall_presence::EndedByOther;
 use rollcall_proto::{ClaimEnded, Kind};
 use rollcall_types::{ClientId, Epoch, NodeId, PartitionId};

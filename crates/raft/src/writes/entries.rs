@@ -17,7 +17,6 @@ use crate::{
     },
 };
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use openraft::vote::RaftLeaderId as _;
 use rollcall_contracts::{mutants::Mutant, trace};
 use rollcall_presence::{Housekeeping, PartitionCommand};
 use rollcall_retained::{RetainedCommand, RetainedLimits};

@@ -1,11 +1,8 @@
 //! Devices that connect and stay: which ids, over which brokers, as whom.
 
 use super::{arguments::DeviceArguments, ids::IdSpace, source_address::source_of, target::resolve};
-use crate::{
-    failure::Failure,
-    mqtt::{Connect, ConnectError, MqttConnection, Version},
-    open_files,
-};
+use crate::{failure::Failure, open_files};
+use rollcall_client::mqtt::{Connect, ConnectError, MqttConnection, Version};
 use std::{
     net::SocketAddr,
     time::{Duration, Instant},
@@ -62,13 +59,9 @@ impl Devices {
     pub(super) async fn connect(&self, number: u64) -> Result<MqttConnection, ConnectError> {
         let target = self.targets[number as usize % self.targets.len()];
         let client_id = self.ids.id(number);
-        let connect = Connect {
-            version: self.version,
-            client_id: &client_id,
-            keep_alive_s: self.keep_alive_s,
-            username: self.username.as_deref(),
-            password: self.password.as_deref(),
-        };
+        let connect = Connect::new(self.version, &client_id)
+            .keep_alive(self.keep_alive_s)
+            .account(self.username.as_deref(), self.password.as_deref());
         let deadline = Instant::now() + self.timeout;
         MqttConnection::open(target, source_of(number, target.ip()), &connect, deadline.into()).await
     }

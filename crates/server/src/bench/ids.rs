@@ -1,8 +1,8 @@
 //! The client ids of a measurement: a prefix and a number.
 
 use super::arguments::IdArguments;
-use crate::http::encode_segment;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use rollcall_client::http::encode_segment;
 
 /// A row of ids, made without allocating.
 #[derive(Clone, Debug)]

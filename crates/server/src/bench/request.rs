@@ -5,7 +5,8 @@ use super::{
     arguments::Method,
     ids::{IdSpace, push_decimal},
 };
-use crate::{failure::Failure, http::PlainUrl};
+use crate::failure::Failure;
+use rollcall_client::http::PlainUrl;
 
 const ID: &str = "{id}";
 const ID_BASE64: &str = "{id_base64}";
@@ -128,13 +129,11 @@ fn push_parts(parts: &[Part], ids: &IdSpace, place: u64, into: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::{RequestTemplate, Wanted};
-    use crate::{
-        bench::{
-            arguments::{IdArguments, Method},
-            ids::IdSpace,
-        },
-        http::PlainUrl,
+    use crate::bench::{
+        arguments::{IdArguments, Method},
+        ids::IdSpace,
     };
+    use rollcall_client::http::PlainUrl;
 
     fn written(url: &str, wanted: Wanted<'_>) -> String {
         let ids = IdSpace::new(&IdArguments { id_prefix: "a/".to_owned(), id_digits: 3, id_start: 1 }, 10);

@@ -11,13 +11,9 @@ use super::{
     runtime,
     tally::{Said, Tally},
 };
-use crate::{
-    failure::Failure,
-    http::{ExchangeError, HttpConnection, PlainUrl},
-    open_files,
-    process_usage::Usage,
-};
+use crate::{failure::Failure, open_files, process_usage::Usage};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rollcall_client::http::{ExchangeError, HttpConnection, PlainUrl};
 use serde::Serialize;
 use std::{
     collections::BTreeMap,

@@ -1,7 +1,8 @@
 //! What a status measurement counts.
 
 use super::latency::Latencies;
-use crate::{failure::Failure, http::ExchangeError};
+use crate::failure::Failure;
+use rollcall_client::http::ExchangeError;
 use std::{collections::BTreeMap, time::Duration};
 
 /// Bodies longer than this are not searched for an answer.

@@ -1,10 +1,8 @@
 //! Questions to the nodes' HTTP ports, and waiting until all of them answer.
 
 use super::{PASSWORD, USERNAME, node_process::NodeProcess, verdict::Seen};
-use crate::{
-    failure::Failure,
-    http::{HttpConnection, basic, encode_segment},
-};
+use crate::failure::Failure;
+use rollcall_client::http::{HttpConnection, basic, encode_segment};
 use std::{
     net::{Ipv4Addr, SocketAddr},
     time::{Duration, Instant},
@@ -71,7 +69,7 @@ pub(super) async fn wait_until_all_answer(nodes: &mut [NodeProcess], longest: Du
 #[cfg(test)]
 mod tests {
     use super::{Seen, ask};
-    use crate::in_test_server::serve;
+    use rollcall_client::test_server::serve;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     async fn seen(answer: &'static str) -> Seen {

@@ -1,10 +1,8 @@
 //! The devices: real MQTT connections, each held by a task of its own until it leaves or its node is gone.
 
 use super::{PASSWORD, USERNAME, node_process::NodeProcess};
-use crate::{
-    failure::Failure,
-    mqtt::{Connect, MqttConnection, Version},
-};
+use crate::failure::Failure;
+use rollcall_client::mqtt::{Connect, MqttConnection, Version};
 use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},
@@ -30,13 +28,7 @@ impl Devices {
     /// Connects a device to a node and returns once its CONNACK is there. A device of the same name is displaced.
     pub(super) async fn connect(&mut self, id: &str, node: &NodeProcess) -> Result<(), Failure> {
         let target = SocketAddr::from((Ipv4Addr::LOCALHOST, node.ports().mqtt));
-        let connect = Connect {
-            version: Version::V311,
-            client_id: id,
-            keep_alive_s: KEEP_ALIVE_S,
-            username: Some(USERNAME),
-            password: Some(PASSWORD),
-        };
+        let connect = Connect::new(Version::V311, id).keep_alive(KEEP_ALIVE_S).account(Some(USERNAME), Some(PASSWORD));
         let deadline = Instant::now() + CONNECT_MAX;
         let mut tries = tokio::time::interval(RETRY_EVERY);
         let connection = loop {

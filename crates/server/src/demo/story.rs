@@ -7,7 +7,8 @@ use super::{
     node_process::NodeProcess,
     verdict::{Seen, Truth, Verdict},
 };
-use crate::{failure::Failure, http::basic, output};
+use crate::{failure::Failure, output};
+use rollcall_client::http::basic;
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},

@@ -30,7 +30,7 @@ const MODE: u32 = 0o600;
 /// Takes a backup.
 pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
     let api = Api::with_agent(&arguments.api, web_client::streaming(&arguments.api.url, SILENCE_MAX)?)?;
-    let source = |api: &Api| Ok(api.stream("backup")?.into_with_config().limit(u64::MAX).reader());
+    let source = |api: &Api| Ok::<_, Failure>(api.stream("backup")?.into_with_config().limit(u64::MAX).reader());
     if arguments.output == Path::new(STDOUT) {
         let checked = copy(&mut source(&api)?, &mut io::stdout().lock())?;
         // Standard output is the backup's.

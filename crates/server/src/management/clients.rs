@@ -6,10 +6,10 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    http::encode_segment,
     output::{self, printable},
     utc::utc,
 };
+use rollcall_client::http::encode_segment;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

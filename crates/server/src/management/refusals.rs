@@ -3,10 +3,10 @@
 use super::{Api, arguments::RefusalsArguments};
 use crate::{
     failure::Failure,
-    http::encode_segment,
     output::{self, printable},
     utc::utc,
 };
+use rollcall_client::http::encode_segment;
 use serde::Deserialize;
 use serde_json::Value;
 

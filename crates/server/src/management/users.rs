@@ -9,9 +9,9 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    http::encode_segment,
     output::{self, printable},
 };
+use rollcall_client::http::encode_segment;
 use serde::Deserialize;
 use serde_json::json;
 use std::io;

@@ -1,7 +1,8 @@
 //! Questions over HTTP or HTTPS, asked again where the node says when: about one client, or about many at once where the
 //! server knows that call. Other products may not.
 
-use crate::{failure::Failure, http::encode_segment, web_client};
+use crate::{failure::Failure, web_client};
+use rollcall_client::http::encode_segment;
 use serde::Deserialize;
 use serde_json::json;
 use std::{

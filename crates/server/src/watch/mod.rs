@@ -4,8 +4,9 @@
 mod event_source;
 mod line;
 
-use crate::{cli::WatchArguments, failure::Failure, http::encode_segment, output, web_client};
+use crate::{cli::WatchArguments, failure::Failure, output, web_client};
 use event_source::{Event, next_event};
+use rollcall_client::http::encode_segment;
 use serde::Deserialize;
 use std::{
     io::{self, BufReader},

@@ -1,8 +1,8 @@
 //! One connection: bytes out, packets in, and the end of it told apart from silence.
 
-use super::packet::{Connect, Flags, Packet, Version, kind, packet, publish, publish_with, subscribe, variable_length};
 use super::tls::{self, Identity};
 use super::websocket::WebSocket;
+use rollcall_client::mqtt::{Connect, Packet, Publish, Version, kind, packet, properties, subscribe};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -36,27 +36,7 @@ impl Connack {
     /// The text of a v5 property whose value is one UTF-8 string, such as 0x12, Assigned Client Identifier.
     #[must_use]
     pub fn text_property(&self, wanted: u8) -> Option<String> {
-        let mut rest = self.properties.as_slice();
-        while let Some((id, after)) = rest.split_first() {
-            let two_byte_length =
-                |at: usize| Some(2 + usize::from(u16::from_be_bytes([*after.get(at)?, *after.get(at + 1)?])));
-            let size = match id {
-                0x24 | 0x25 | 0x28 | 0x29 | 0x2a => 1,
-                0x13 | 0x21 | 0x22 => 2,
-                0x11 | 0x27 => 4,
-                0x12 | 0x15 | 0x16 | 0x1a | 0x1c | 0x1f => two_byte_length(0)?,
-                0x26 => {
-                    let name = two_byte_length(0)?;
-                    name + two_byte_length(name)?
-                }
-                _ => return None,
-            };
-            if *id == wanted {
-                return String::from_utf8(after.get(2..size)?.to_vec()).ok();
-            }
-            rest = after.get(size..)?;
-        }
-        None
+        String::from_utf8(properties::values(&self.properties, wanted).first()?.get(2..)?.to_vec()).ok()
     }
 }
 
@@ -133,15 +113,12 @@ impl Connection {
     /// # Errors
     /// The code of a refusal, or what came instead of CONNACK.
     pub fn introduce(&mut self, connect: &Connect) -> Result<Connack, Refused> {
-        self.send(&connect.encode()).map_err(Refused::NoConnack)?;
+        self.send(&connect.bytes()).map_err(Refused::NoConnack)?;
         let packet = match self.next(ANSWER_WITHIN) {
             Arrival::Packet(packet) if packet.kind() == kind::CONNACK && packet.body.len() >= 2 => packet,
             other => return Err(Refused::NoConnack(format!("{other:?}"))),
         };
-        let properties = match variable_length(&packet.body[2..]) {
-            Some((size, used)) => packet.body.get(2 + used..2 + used + size).unwrap_or_default().to_vec(),
-            None => Vec::new(),
-        };
+        let properties = properties::of(&packet).to_vec();
         match packet.body[1] {
             0 => Ok(Connack { session_present: packet.body[0] & 1 == 1, code: 0, properties }),
             code => Err(Refused::Code(code)),
@@ -165,7 +142,7 @@ impl Connection {
     pub fn next(&mut self, within: Duration) -> Arrival {
         let began = Instant::now();
         loop {
-            if let Some(packet) = self.whole_packet() {
+            if let Some(packet) = Packet::take(&mut self.received) {
                 return Arrival::Packet(packet);
             }
             if self.over {
@@ -199,16 +176,11 @@ impl Connection {
         }
     }
 
-    fn whole_packet(&mut self) -> Option<Packet> {
-        let (size, used) = variable_length(self.received.get(1..)?)?;
-        let end = 1 + used + size;
-        if self.received.len() < end {
-            return None;
+    /// Sends nothing more over plain TCP, and goes on reading.
+    pub fn finish_sending(&self) {
+        if let Link::Tcp(stream) = &self.link {
+            let _closed = stream.shutdown(std::net::Shutdown::Write);
         }
-        let first = self.received[0];
-        let body = self.received[1 + used..end].to_vec();
-        self.received.drain(..end);
-        Some(Packet { first, body })
     }
 
     /// Sends PINGREQ and expects PINGRESP; messages that come before it are dropped.
@@ -231,7 +203,7 @@ impl Connection {
     /// # Errors
     /// What came instead, or the refusal.
     pub fn subscribe(&mut self, filter: &str) -> Result<(), String> {
-        self.send(&subscribe(self.version, filter))?;
+        self.send(&subscribe(self.version, 1, &[(filter, 0)]))?;
         match self.next(ANSWER_WITHIN) {
             Arrival::Packet(packet) if packet.kind() == kind::SUBACK && packet.body.last() == Some(&0) => Ok(()),
             other => Err(format!("no SUBACK but {other:?}")),
@@ -243,7 +215,7 @@ impl Connection {
     /// # Errors
     /// A sentence, when the connection is over.
     pub fn publish(&mut self, topic: &str, payload: &[u8]) -> Result<(), String> {
-        self.send(&publish(self.version, topic, payload))
+        self.send(&Publish::new(topic, payload).bytes(self.version))
     }
 
     /// Publishes at QoS 1 and reads nothing.
@@ -251,7 +223,7 @@ impl Connection {
     /// # Errors
     /// A sentence, when the connection is over.
     pub fn begin_publish(&mut self, topic: &str, payload: &[u8], retain: bool) -> Result<(), String> {
-        self.send(&publish_with(self.version, topic, payload, Flags { qos: 1, packet_id: 1, retain }))
+        self.send(&Publish { retain, ..Publish::new(topic, payload).at(1, 1) }.bytes(self.version))
     }
 
     /// Publishes at QoS 1, reads PUBACK, and gives its reason code (0 with MQTT 3). Messages that come before it are

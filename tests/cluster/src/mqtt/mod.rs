@@ -1,14 +1,18 @@
-//! A raw MQTT client for 3.1, 3.1.1 and 5.0: it sends what it is told, right or wrong, and shows every byte that comes
-//! back.
+//! The packets of `rollcall-client` over a blocking socket, TLS or WebSocket. Every byte that comes back is shown.
 
 mod connection;
 mod delivery;
-mod packet;
 pub(crate) mod tls;
 mod websocket;
 
 pub use connection::{Arrival, Connack, Connection, Refused};
-pub use delivery::Delivered;
-pub use packet::{Connect, Packet, Version, Will, kind, packet, publish, subscribe};
+pub use rollcall_client::mqtt::{Connect, Delivered, Packet, Publish, Version, kind, packet, properties, subscribe};
 pub use tls::Identity;
 pub use websocket::WebSocket;
+
+/// A clean CONNECT of the usual account.
+#[must_use]
+pub fn user_connect(version: Version, client_id: &str) -> Connect {
+    let (username, password) = crate::config::USER;
+    Connect::new(version, client_id).account(Some(username), Some(password))
+}

@@ -5,7 +5,7 @@
 //! clients come and go. As a plain test it lasts seconds and shows that the scenario works; memory is judged from the
 //! second minute on.
 
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, user_connect};
 use rollcall_test_cluster::{Cluster, Options, metrics};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -156,7 +156,7 @@ impl Run {
         while !self.is_over() {
             let number = self.came_and_went.fetch_add(1, SeqCst);
             let version = if number.is_multiple_of(2) { Version::V5 } else { Version::V311 };
-            let connect = Connect::new(version, &format!("guest-{}", number % 7));
+            let connect = user_connect(version, &format!("guest-{}", number % 7));
             let mut connection = cluster.connect_as(usize::try_from(number % 3).unwrap(), &connect);
             drop(connection.subscribe_at(&format!("soak/guest/{number}/#"), 1).unwrap());
             let leaves = Instant::now() + Duration::from_secs(1);
@@ -224,7 +224,7 @@ fn under_the_same_load_for_long_memory_stays_flat_and_nothing_acknowledged_is_lo
     let cluster = Cluster::start(Options { messages_per_second: 0, ..Options::default() });
     let cluster = &cluster;
     let subscriber = |id: String, node: usize, filter: &str| {
-        let mut connection = cluster.connect_as(node, &Connect::new(Version::V5, &id).keep_alive(0));
+        let mut connection = cluster.connect_as(node, &user_connect(Version::V5, &id).keep_alive(0));
         assert_eq!(connection.subscribe_at(filter, 1), Ok(Vec::new()));
         connection
     };
@@ -234,7 +234,7 @@ fn under_the_same_load_for_long_memory_stays_flat_and_nothing_acknowledged_is_lo
     let members: Vec<_> =
         (0..MEMBERS).map(|place| subscriber(format!("member-{place}"), place, "$share/group/soak/shared")).collect();
     let publishers = [0, 1]
-        .map(|node| cluster.connect_as(node, &Connect::new(Version::V5, &format!("publisher-{node}")).keep_alive(0)));
+        .map(|node| cluster.connect_as(node, &user_connect(Version::V5, &format!("publisher-{node}")).keep_alive(0)));
     let run = Run {
         until: Instant::now() + Duration::from_secs(seconds),
         rate: number(RATE_VARIABLE).unwrap_or(RATE),

@@ -8,10 +8,10 @@
 mod load;
 
 use load::{Load, attempt};
-use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::http::{self, basic};
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Delivered, Version};
 use rollcall_test_cluster::{Cluster, Options, binary};
+use rollcall_test_cluster::{config::ADMIN, mqtt::user_connect};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -51,7 +51,7 @@ fn publish(cluster: &Cluster, place: usize, topic: &str, payloads: impl Iterator
 
 /// Connects with the session that is there; true when there was one.
 fn travel(cluster: &Cluster, place: usize, client: &str) -> (Connection, bool) {
-    let connect = Connect { clean: false, ..Connect::new(Version::V311, client) };
+    let connect = Connect { clean: false, ..user_connect(Version::V311, client) };
     attempt("a client is let in", || {
         let (connection, connack) = Connection::connect(cluster.nodes[place].addresses.mqtt, &connect)
             .map_err(|refused| format!("{refused:?}"))?;

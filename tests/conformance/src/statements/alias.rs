@@ -3,10 +3,12 @@
 use crate::Outcome;
 use crate::breakage::Breakage::{Assumes, NeverCloses};
 use crate::breakage::{Given, NONE};
-use crate::bytes::{DISCONNECT, Publish, kind};
-use crate::properties::{self, ALIAS, ALIAS_MAXIMUM, number};
 use crate::statement::{Statement, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{
+    DISCONNECT, Publish, kind,
+    properties::{self, ALIAS, ALIAS_MAXIMUM, number},
+};
 
 const TEN: Given = ("a Topic Alias Maximum of 10", &[ALIAS_MAXIMUM, 0, 10]);
 
@@ -51,7 +53,7 @@ fn none_unasked(world: &World) -> Outcome {
 
 fn with_alias(topic: &str, alias: u32) -> Publish {
     let [.., high, low] = alias.to_be_bytes();
-    Publish::new(topic, &alias.to_string()).with(&[ALIAS, high, low])
+    Publish::new(topic, alias.to_string()).with(&[ALIAS, high, low])
 }
 
 fn one_more(world: &World) -> Outcome {

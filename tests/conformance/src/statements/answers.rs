@@ -4,13 +4,17 @@
 use crate::Outcome;
 use crate::breakage::Breakage::{Assumes, Gives, Turns, TurnsAt};
 use crate::breakage::{Given, NONE};
-use crate::bytes::{Publish, Version, acknowledge, kind, packet, subscribe, unsubscribe};
-use crate::client::{Arrival, Client, Packet};
-use crate::properties::{
-    self, METHOD, PACKET_MAXIMUM, PROBLEM_INFORMATION, REASON, RESPONSE_INFORMATION, SESSION_EXPIRY, USER, values,
-};
+use crate::client::Client;
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{
+    Packet, Publish, Version, acknowledge, kind, packet,
+    properties::{
+        self, METHOD, PACKET_MAXIMUM, PROBLEM_INFORMATION, REASON, RESPONSE_INFORMATION, SESSION_EXPIRY, USER, values,
+    },
+    subscribe, unsubscribe,
+};
+use rollcall_test_cluster::mqtt::Arrival;
 
 /// The Maximum Packet Size of the clients: too small for most of what a server could explain.
 const MOST: u8 = 40;
@@ -172,7 +176,7 @@ fn answers(world: &World) -> Outcome {
     loop {
         match subscriber.receive()? {
             Arrival::Packet(last) if last.kind() == kind::DISCONNECT => judge(world.version, &last)?,
-            Arrival::Closed => return Ok(()),
+            Arrival::Closed(_) => return Ok(()),
             other => return Err(format!("wanted the end after a second CONNECT, got {other:?}")),
         }
     }

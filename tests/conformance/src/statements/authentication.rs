@@ -4,11 +4,14 @@ use super::answers::{LONG_PAIR, LONG_REASON};
 use crate::Outcome;
 use crate::breakage::Breakage::{Gives, NeverCloses, TurnsAt};
 use crate::breakage::NONE;
-use crate::bytes::{Connect, PINGREQ, kind, packet, properties as list, text};
-use crate::client::{Client, Packet};
-use crate::properties::{self, DATA, METHOD, PACKET_MAXIMUM, values};
+use crate::client::Client;
 use crate::statement::{Statement, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{
+    Connect, PINGREQ, Packet, kind, packet,
+    properties::{self, DATA, METHOD, PACKET_MAXIMUM, values},
+    property_list, text,
+};
 use rollcall_test_cluster::config::USER;
 use rollcall_test_cluster::scram;
 
@@ -52,7 +55,7 @@ fn exchange(method: &str, data: &[u8]) -> Vec<u8> {
 }
 
 fn auth(world: &World, code: u8, method: &str, data: &[u8]) -> Vec<u8> {
-    packet(0xF0, &[&[code], list(world.version, &exchange(method, data)).as_slice()].concat())
+    packet(0xF0, &[&[code], property_list(world.version, &exchange(method, data)).as_slice()].concat())
 }
 
 /// A client that has sent its CONNECT with the first message.

@@ -2,10 +2,10 @@
 
 use crate::Outcome;
 use crate::breakage::Breakage::{Accepts, ClosesInsteadOf, Doubles, Mistakes, NeverCloses, Silent, TurnsAt};
-use crate::bytes::{Connect, DISCONNECT, PINGREQ, Publish, Version, kind, text};
-use crate::client::Arrival;
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{Connect, DISCONNECT, PINGREQ, Publish, Version, kind, text};
+use rollcall_test_cluster::mqtt::{Arrival, user_connect};
 use std::time::Instant;
 
 pub(super) const ROWS: &[Statement] = &[
@@ -228,9 +228,9 @@ fn id_missing(world: &World) -> Outcome {
 fn usual_ids(world: &World) -> Outcome {
     let letters: String = ('0'..='9').chain('A'..='Z').chain('a'..='z').collect();
     let long = [&world.name("x"), letters.as_str()].concat();
-    let own = |length: usize| Connect::new(world.version, &long[..length]);
+    let own = |length: usize| user_connect(world.version, &long[..length]);
     for connect in
-        [Connect::new(world.version, &letters[10..33]), Connect::new(world.version, &letters[39..62]), own(23)]
+        [user_connect(world.version, &letters[10..33]), user_connect(world.version, &letters[39..62]), own(23)]
     {
         world.open()?.introduce(&connect)?;
     }
@@ -238,7 +238,7 @@ fn usual_ids(world: &World) -> Outcome {
 }
 
 fn empty_ids(world: &World) -> Outcome {
-    let connect = Connect::new(world.version, "");
+    let connect = user_connect(world.version, "");
     let (mut one, mut two) = (world.open()?, world.open_b()?);
     one.introduce(&connect)?;
     two.introduce(&connect)?;
@@ -248,7 +248,7 @@ fn empty_ids(world: &World) -> Outcome {
 
 /// The property must be there exactly when no id was given.
 fn assigned_id(world: &World) -> Outcome {
-    let connack = world.open()?.introduce(&Connect::new(world.version, ""))?;
+    let connack = world.open()?.introduce(&user_connect(world.version, ""))?;
     if !connack.body.windows(2).any(|pair| pair == [0x12, 0]) {
         return Err(format!("no id assigned in {connack:?}"));
     }
@@ -256,7 +256,7 @@ fn assigned_id(world: &World) -> Outcome {
 }
 
 fn empty_id_not_clean(world: &World) -> Outcome {
-    let mut connect = Connect::new(world.version, "");
+    let mut connect = user_connect(world.version, "");
     connect.clean = false;
     let mut client = world.open()?;
     client.send(&connect.bytes());

@@ -4,10 +4,14 @@ use super::connect::{keep_alive, refused};
 use crate::Outcome;
 use crate::breakage::Breakage::{Accepts, Gives, InventsWills, MisreadsAt, MisreadsEnd, NeverCloses, Silent, TurnsAt};
 use crate::breakage::Given;
-use crate::bytes::{Connect, PINGREQ, Publish, Version, acknowledge, kind, variable};
-use crate::properties::{self, ASSIGNED_ID, PACKET_MAXIMUM, QOS_MAXIMUM, number, values};
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{
+    Connect, PINGREQ, Publish, Version, acknowledge, kind,
+    properties::{self, ASSIGNED_ID, PACKET_MAXIMUM, QOS_MAXIMUM, number, values},
+    variable,
+};
+use rollcall_test_cluster::mqtt::user_connect;
 use std::collections::BTreeSet;
 
 /// Longer than the servers that are tested allow.
@@ -146,7 +150,7 @@ fn new_ids(world: &World) -> Outcome {
     let mut ids = BTreeSet::new();
     for open in [World::open, World::open_b] {
         let mut client = open(world)?;
-        let connack = client.introduce(&Connect::new(world.version, ""))?;
+        let connack = client.introduce(&user_connect(world.version, ""))?;
         let told = values(properties::of(&connack), ASSIGNED_ID);
         ids.insert(told.first().ok_or_else(|| format!("no id: {connack:?}"))?.to_vec());
         clients.push(client);

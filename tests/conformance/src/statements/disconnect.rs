@@ -2,10 +2,10 @@
 
 use crate::Outcome;
 use crate::breakage::Breakage::{ClosesInsteadOf, Ignores, NeverCloses, Silent};
-use crate::bytes::{Connect, DISCONNECT, PINGREQ, Publish, kind};
-use crate::client::Arrival;
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{Connect, DISCONNECT, PINGREQ, Publish, kind};
+use rollcall_test_cluster::mqtt::Arrival;
 
 pub(super) const ROWS: &[Statement] = &[
     v3(
@@ -39,7 +39,7 @@ fn last_packet(world: &World) -> Outcome {
     let mut client = world.client_a()?;
     client.send(&[&DISCONNECT[..], &PINGREQ].concat());
     match client.receive()? {
-        Arrival::Closed => Ok(()),
+        Arrival::Closed(_) => Ok(()),
         other => Err(format!("wanted the end after DISCONNECT, got {other:?}")),
     }
 }
@@ -48,7 +48,7 @@ fn no_disconnect_first(world: &World) -> Outcome {
     let mut client = world.open()?;
     client.send(&PINGREQ);
     match client.receive()? {
-        Arrival::Closed => Ok(()),
+        Arrival::Closed(_) => Ok(()),
         other => Err(format!("wanted the end, got {other:?}")),
     }
 }
@@ -59,7 +59,7 @@ fn too_large(world: &World) -> Outcome {
     subscriber.introduce(&Connect { properties: vec![0x27, 0, 0, 0, 100], ..world.connect("B") })?;
     subscriber.subscribe(&topic, 0)?;
     let mut client = world.client_a()?;
-    client.publish(&Publish::new(&topic, &"x".repeat(200)));
+    client.publish(&Publish::new(&topic, "x".repeat(200)));
     client.publish(&Publish::new(&topic, "small"));
     subscriber.message_of("small").map(drop)
 }

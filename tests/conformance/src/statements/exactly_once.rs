@@ -4,10 +4,10 @@ use super::expiry::{A_SECOND, MORE_THAN_A_SECOND};
 use crate::Outcome;
 use crate::breakage::Breakage;
 use crate::breakage::Breakage::{Doubles, Ignores, IgnoresWith, MisreadsAt, Silent, Swaps, Turns, TurnsAt};
-use crate::bytes::{PINGREQ, Publish, acknowledge, kind, packet, unsubscribe};
 use crate::client::Client;
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{PINGREQ, Publish, acknowledge, kind, packet, unsubscribe};
 use std::collections::BTreeSet;
 
 const DUP: u8 = 0x08;

@@ -3,10 +3,12 @@
 use crate::Outcome;
 use crate::breakage::Breakage::{Assumes, Gives, Silent};
 use crate::breakage::{Given, NONE};
-use crate::bytes::{Publish, acknowledge, kind};
-use crate::properties::{MESSAGE_EXPIRY, SESSION_EXPIRY, WILL_DELAY, number};
 use crate::statement::{Statement, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{
+    Publish, acknowledge, kind,
+    properties::{MESSAGE_EXPIRY, SESSION_EXPIRY, WILL_DELAY, number},
+};
 use std::time::Duration;
 
 /// Enough for what expires in a second.

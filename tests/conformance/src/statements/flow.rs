@@ -3,11 +3,14 @@
 use crate::Outcome;
 use crate::breakage::Breakage::{Assumes, NeverCloses, Silent};
 use crate::breakage::{Given, NONE};
-use crate::bytes::{Publish, acknowledge, kind};
-use crate::client::{Arrival, Client};
-use crate::properties::{self, RECEIVE_MAXIMUM, number};
+use crate::client::Client;
 use crate::statement::{Statement, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{
+    Publish, acknowledge, kind,
+    properties::{self, RECEIVE_MAXIMUM, number},
+};
+use rollcall_test_cluster::mqtt::Arrival;
 
 const THREE: Given = ("a Receive Maximum of 3", &[RECEIVE_MAXIMUM, 0, 3]);
 
@@ -37,7 +40,7 @@ fn too_many(world: &World) -> Outcome {
         match client.receive()? {
             Arrival::Packet(packet) if packet.kind() == kind::PUBREC => {}
             Arrival::Packet(packet) if packet.kind() == kind::DISCONNECT => return client.is_closed(),
-            Arrival::Closed => return Ok(()),
+            Arrival::Closed(_) => return Ok(()),
             other => return Err(format!("wanted the end, got {other:?}")),
         }
     }

@@ -2,10 +2,13 @@
 
 use crate::Outcome;
 use crate::breakage::Breakage::{Accepts, NeverCloses, Silent, TurnsAt};
-use crate::bytes::{Publish, Version, acknowledge, kind, packet, properties, subscribe, text, unsubscribe};
-use crate::properties::{CONTENT_TYPE, RESPONSE_TOPIC, USER};
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{
+    Publish, Version, acknowledge, kind, packet,
+    properties::{CONTENT_TYPE, RESPONSE_TOPIC, USER},
+    property_list, subscribe, text, unsubscribe,
+};
 
 pub(super) const ROWS: &[Statement] = &[
     v3("MQTT-1.5.3-1", "Ill-formed UTF-8 ends the connection.", ill_formed_utf8, NeverCloses),
@@ -96,7 +99,7 @@ fn ends_after(world: &World, bytes: &[u8]) -> Outcome {
 }
 
 fn publish_to(world: &World, topic: &[u8]) -> Vec<u8> {
-    packet(0x30, &[text(topic), properties(world.version, &[])].concat())
+    packet(0x30, &[text(topic), property_list(world.version, &[])].concat())
 }
 
 fn ill_formed_utf8(world: &World) -> Outcome {
@@ -119,7 +122,7 @@ fn invalid_flags(world: &World) -> Outcome {
 }
 
 fn zero_id(world: &World) -> Outcome {
-    let publish = packet(0x32, &[text(b"a"), vec![0, 0], properties(world.version, &[])].concat());
+    let publish = packet(0x32, &[text(b"a"), vec![0, 0], property_list(world.version, &[])].concat());
     for bytes in [subscribe(world.version, 0, &[("a", 0)]), unsubscribe(world.version, 0, &["a"]), publish] {
         ends_after(world, &bytes)?;
     }
@@ -188,12 +191,12 @@ fn server_packet(world: &World) -> Outcome {
 }
 
 fn filter_not_utf8(world: &World) -> Outcome {
-    let body = [vec![0, 1], properties(world.version, &[]), text(&[b'a', 0xFF]), vec![0]].concat();
+    let body = [vec![0, 1], property_list(world.version, &[]), text(&[b'a', 0xFF]), vec![0]].concat();
     ends_after(world, &packet(0x82, &body))
 }
 
 fn unsubscribe_not_utf8(world: &World) -> Outcome {
-    let body = [vec![0, 1], properties(world.version, &[]), text(&[b'a', 0xFF])].concat();
+    let body = [vec![0, 1], property_list(world.version, &[]), text(&[b'a', 0xFF])].concat();
     ends_after(world, &packet(0xA2, &body))
 }
 

@@ -3,10 +3,10 @@
 use crate::Outcome;
 use crate::breakage::Breakage::{Gives, Mistakes, NeverCloses, Silent, SpoilsEnd, Swaps, Turns};
 use crate::breakage::NONE;
-use crate::bytes::{Publish, kind, text};
-use crate::client::Arrival;
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{Publish, kind, text};
+use rollcall_test_cluster::mqtt::Arrival;
 
 /// Messages whose order is looked at.
 const IN_A_ROW: u32 = 50;
@@ -194,7 +194,7 @@ fn in_order(world: &World) -> Outcome {
     let mut subscriber = world.subscriber(&topic, 0)?;
     let mut client = world.client_a()?;
     for number in 0..IN_A_ROW {
-        client.publish(&Publish::new(&topic, &number.to_string()));
+        client.publish(&Publish::new(&topic, number.to_string()));
     }
     for number in 0..IN_A_ROW {
         subscriber.message_of(&number.to_string())?;
@@ -207,7 +207,7 @@ fn not_allowed(world: &World) -> Outcome {
     let mut client = world.client_a()?;
     client.publish(&Publish::new("$SYS/x", "x").at(1, 9));
     match client.receive()? {
-        Arrival::Closed => Ok(()),
+        Arrival::Closed(_) => Ok(()),
         Arrival::Packet(puback) if puback.kind() == kind::PUBACK && puback.id() == 9 => client.is_alive(),
         other => Err(format!("wanted a PUBACK or the end, got {other:?}")),
     }

@@ -2,10 +2,10 @@
 
 use crate::Outcome;
 use crate::breakage::Breakage::{Doubles, MisreadsEnd, Silent, Swaps, Turns, TurnsAt};
-use crate::bytes::{Connect, Publish, acknowledge, kind};
-use crate::client::{Client, Packet};
+use crate::client::Client;
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{Connect, Packet, Publish, acknowledge, kind};
 
 pub(super) const ROWS: &[Statement] = &[
     v3(
@@ -190,7 +190,7 @@ fn delivered_in_order(world: &World) -> Outcome {
     let mut subscriber = world.subscriber(&topic, 1)?;
     let mut client = world.client_a()?;
     for id in 1..=10 {
-        client.publish(&Publish::new(&topic, &id.to_string()).at(1, id));
+        client.publish(&Publish::new(&topic, id.to_string()).at(1, id));
     }
     for id in 1..=10 {
         let message = subscriber.message_of(&id.to_string())?;
@@ -209,7 +209,7 @@ fn receive_maximum(world: &World) -> Outcome {
     subscriber.subscribe(&topic, 1)?;
     let mut client = world.client_a()?;
     for id in 1..=4 {
-        client.publish(&Publish::new(&topic, &id.to_string()).at(1, id));
+        client.publish(&Publish::new(&topic, id.to_string()).at(1, id));
         answers(&mut client, kind::PUBACK, id)?;
     }
     let first = subscriber.message_of("1")?;

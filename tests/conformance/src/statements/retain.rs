@@ -2,10 +2,10 @@
 
 use crate::Outcome;
 use crate::breakage::Breakage::{Misreads, MisreadsEnd, Silent, Turns};
-use crate::bytes::{Publish, kind};
 use crate::client::Client;
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{Publish, kind};
 
 const RETAIN: u8 = 0x01;
 

@@ -2,10 +2,10 @@
 
 use crate::Outcome;
 use crate::breakage::Breakage::{MisreadsAt, NeverClean, Silent, Swaps, Turns, TurnsAt};
-use crate::bytes::{Publish, acknowledge, kind};
 use crate::client::Client;
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{Publish, acknowledge, kind};
 use std::time::Duration;
 
 /// Time in which nothing is said and nothing may be lost.

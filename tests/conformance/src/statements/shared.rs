@@ -2,10 +2,10 @@
 
 use crate::Outcome;
 use crate::breakage::Breakage::{Ignores, MisreadsAt, MisreadsEnd, Turns};
-use crate::bytes::{Publish, kind, packet};
 use crate::client::Client;
 use crate::statement::{Statement, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{Publish, kind, packet};
 
 pub(super) const ROWS: &[Statement] = &[
     v5("MQTT-4.8.2-3", "The QoS granted to the chosen member is respected.", granted_qos, Turns(kind::PUBLISH, 0x06)),

@@ -4,11 +4,14 @@ use crate::Outcome;
 use crate::breakage::Breakage::{
     ClosesInsteadOf, Doubles, KeepsSubscriptions, MisreadsEnd, Mistakes, NeverCloses, Silent, SpoilsEnd, Turns, TurnsAt,
 };
-use crate::bytes::{Publish, Version, kind, packet, properties, subscribe, text, unsubscribe};
-use crate::client::{Client, Packet};
-use crate::properties::{SUBSCRIPTION, values};
+use crate::client::Client;
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{
+    Packet, Publish, Version, kind, packet,
+    properties::{SUBSCRIPTION, values},
+    property_list, subscribe, text, unsubscribe,
+};
 use std::collections::BTreeSet;
 
 pub(super) const ROWS: &[Statement] = &[
@@ -245,7 +248,7 @@ fn identified(world: &World, filters: &[(&str, u8, u8)]) -> Result<Client, Strin
     let mut subscriber = world.open_b()?;
     subscriber.introduce(&world.connect("B"))?;
     for (filter, identifier, qos) in filters {
-        let list = properties(world.version, &[SUBSCRIPTION, *identifier]);
+        let list = property_list(world.version, &[SUBSCRIPTION, *identifier]);
         subscriber.send(&packet(0x82, &[vec![0, 1], list, text(filter.as_bytes()), vec![*qos]].concat()));
         subscriber.expect(kind::SUBACK)?;
     }

@@ -2,9 +2,9 @@
 
 use crate::Outcome;
 use crate::breakage::Breakage::{Mistakes, NeverCloses, Silent, SpoilsEnd};
-use crate::bytes::{Publish, kind, subscribe};
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{Publish, kind, subscribe};
 
 pub(super) const ROWS: &[Statement] = &[
     v3(

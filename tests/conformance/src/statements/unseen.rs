@@ -1,7 +1,7 @@
 //! Statements that no test from outside can decide, with the reason.
 
-use crate::bytes::Version::{V5, V311};
 use crate::statement::{Statement, unseen};
+use rollcall_client::mqtt::Version::{V5, V311};
 
 const CLIENT: &str = "asks something of clients; the broker only receives";
 const MAY: &str = "allows and does not demand";

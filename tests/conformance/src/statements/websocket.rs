@@ -2,9 +2,9 @@
 
 use crate::Outcome;
 use crate::breakage::Breakage::{OtherSubprotocol, TakesText, WholeFramesOnly};
-use crate::bytes::{PINGREQ, kind};
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{PINGREQ, kind};
 use rollcall_test_cluster::mqtt::WebSocket;
 use std::io::ErrorKind;
 
@@ -39,7 +39,7 @@ fn answers(world: &World, frames: &[(u8, &[u8])], count: usize) -> Result<Vec<u8
             }
             Ok(0) | Err(_) => break,
         }
-        while let Some(packet) = crate::proxy::take(&mut unread) {
+        while let Some(packet) = rollcall_client::mqtt::Packet::take(&mut unread) {
             kinds.push(packet.kind());
         }
     }

@@ -2,10 +2,9 @@
 
 use crate::Outcome;
 use crate::breakage::Breakage::{Ignores, MisreadsAt, Mistakes, Silent, Turns};
-use crate::bytes::{Publish, kind};
-use crate::properties::USER;
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
+use rollcall_client::mqtt::{Publish, kind, properties::USER};
 
 pub(super) const ROWS: &[Statement] = &[
     v3(

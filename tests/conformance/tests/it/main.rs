@@ -6,8 +6,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use rollcall_client::mqtt::Version;
 use rollcall_test_cluster::{Cluster, Options, binary::workspace_root};
-use rollcall_test_conformance::bytes::Version;
 use rollcall_test_conformance::numbers::{self, digits};
 use rollcall_test_conformance::run::{self, Result, failures, is_awaited};
 use rollcall_test_conformance::statement::{Seen, Statement};

@@ -4,9 +4,9 @@ use super::measure;
 use crate::{
     bench::arguments::{BenchCommand, BenchConnectArguments},
     cli::{Cli, Command},
-    in_test_server::{InTestServer, serve},
 };
 use clap::Parser;
+use rollcall_client::test_server::{InTestServer, serve};
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, atomic::AtomicU64, atomic::Ordering},

@@ -5,7 +5,6 @@
 //! subscribers; so the broker is never asked for more than it gives, and the rate is what it can do.
 
 mod flow;
-mod frames;
 mod measured;
 
 mod tasks;
@@ -18,14 +17,10 @@ use super::{
     source_address::source_of,
     target::resolve,
 };
-use crate::{
-    failure::Failure,
-    mqtt::{Connect, MqttConnection, Version},
-    open_files,
-    process_usage::Usage,
-};
+use crate::{failure::Failure, open_files, process_usage::Usage};
 use flow::{STAMP_BYTES, Shared};
 use measured::Report;
+use rollcall_client::mqtt::{Connect, MqttConnection, Version};
 use std::{
     net::SocketAddr,
     num::NonZeroU32,
@@ -178,14 +173,10 @@ async fn open(
     number: u64,
 ) -> Result<TcpStream, Failure> {
     let client_id = format!("{}-{name}", arguments.topic_prefix.replace('/', "-"));
-    let connect = Connect {
-        version: Version::V311,
-        client_id: &client_id,
-        // No pings are sent: a measurement is shorter than the longest keep-alive, and idle clients cost nothing.
-        keep_alive_s: 0,
-        username: arguments.username.as_deref(),
-        password: arguments.password.as_deref(),
-    };
+    // No pings are sent: a measurement is shorter than the longest keep-alive, and idle clients cost nothing.
+    let connect = Connect::new(Version::V311, &client_id)
+        .keep_alive(0)
+        .account(arguments.username.as_deref(), arguments.password.as_deref());
     let deadline = Instant::now() + STARTS_WITHIN;
     let opened = MqttConnection::open(target, source_of(number, target.ip()), &connect, deadline.into()).await;
     opened

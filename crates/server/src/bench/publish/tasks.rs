@@ -1,12 +1,14 @@
 //! The tasks of the measurement: a publisher and a subscriber, each with its connection. What does not belong here: how
 //! many of them there are, and what becomes of the figures.
 
-use super::{
-    flow::Shared,
-    frames::{self, Frames, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK},
-};
+use super::flow::Shared;
 use crate::bench::pace::{PreciseTimer, Schedule};
 use crate::{bench::latency::Latencies, failure::Failure};
+use rollcall_client::mqtt::{
+    self, Version,
+    frames::{self, Frames},
+    kind::{PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK},
+};
 use std::{
     io,
     sync::{Arc, Mutex, PoisonError, atomic::Ordering::Relaxed},
@@ -31,8 +33,7 @@ const BATCH: u64 = 64;
 /// When it refuses, or the connection ends.
 pub(super) async fn subscribe(stream: &mut TcpStream, filter: &str, qos: u8) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::io(format_args!("cannot subscribe to {filter}"), &error);
-    let mut packet = Vec::new();
-    frames::subscribe(&mut packet, filter, qos);
+    let packet = mqtt::subscribe(Version::V311, 1, &[(filter, qos)]);
     stream.write_all(&packet).await.map_err(failed)?;
     // Exactly a SUBACK of one filter, so that no message behind it is swallowed.
     let mut suback = [0; 5];
@@ -68,7 +69,7 @@ pub(super) async fn take(
         }
         let now = Instant::now();
         let counts = now >= shared.measured_from && now < shared.end;
-        while let Some(packet) = frames.next().map_err(failed)? {
+        while let Some(packet) = frames.next_frame().map_err(failed)? {
             match packet.kind {
                 PUBLISH => {
                     let Some((qos, id, payload)) = packet.message() else { continue };
@@ -135,7 +136,7 @@ async fn hear(
     let mut frames = Frames::default();
     loop {
         frames.fill(read).await.map_err(failed)?;
-        while let Some(packet) = frames.next().map_err(failed)? {
+        while let Some(packet) = frames.next_frame().map_err(failed)? {
             match packet.kind {
                 PUBACK | PUBCOMP => {
                     flow.acknowledged.fetch_add(1, Relaxed);

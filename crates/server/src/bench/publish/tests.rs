@@ -1,15 +1,18 @@
 //! The whole measurement against a broker of the test, which may lose messages or grant less than was asked for.
 
-use super::{
-    frames::{self, Frames, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL},
-    measure,
-};
+use super::measure;
 use crate::{
     bench::arguments::{BenchCommand, BenchPublishArguments},
     cli::{Cli, Command},
-    in_test_server::{InTestServer, serve},
 };
 use clap::Parser;
+use rollcall_client::{
+    mqtt::{
+        frames::{self, Frames},
+        kind::{PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL},
+    },
+    test_server::{InTestServer, serve},
+};
 use std::sync::{Arc, Mutex};
 use tokio::{
     io::AsyncWriteExt,
@@ -50,7 +53,7 @@ async fn broker(loses: Option<usize>) -> InTestServer {
             let reading = async {
                 let mut frames = Frames::default();
                 while frames.fill(&mut read).await.is_ok() {
-                    while let Some(packet) = frames.next().unwrap() {
+                    while let Some(packet) = frames.next_frame().unwrap() {
                         let mut answer = Vec::new();
                         match packet.kind {
                             1 => answer = vec![0x20, 2, 0, 0],
@@ -97,14 +100,14 @@ async fn broker(loses: Option<usize>) -> InTestServer {
     .await
 }
 
-fn subscription(packet: &frames::Packet<'_>) -> (u16, String, u8) {
-    let body = packet.body_for_tests();
+fn subscription(packet: &frames::Frame<'_>) -> (u16, String, u8) {
+    let body = packet.body;
     let (filter, qos) = body[4..].split_at(body.len() - 5);
     (packet.id(), String::from_utf8(filter.to_vec()).unwrap(), qos[0])
 }
 
-fn topic(packet: &frames::Packet<'_>) -> String {
-    let body = packet.body_for_tests();
+fn topic(packet: &frames::Frame<'_>) -> String {
+    let body = packet.body;
     let length = usize::from(u16::from_be_bytes([body[0], body[1]]));
     String::from_utf8(body[2..2 + length].to_vec()).unwrap()
 }
@@ -143,7 +146,7 @@ async fn a_broker_that_grants_less_ends_the_measurement() {
     let server = serve(|mut stream: TcpStream| async move {
         let mut frames = Frames::default();
         while frames.fill(&mut stream).await.is_ok() {
-            while let Some(packet) = frames.next().unwrap() {
+            while let Some(packet) = frames.next_frame().unwrap() {
                 let answer: &[u8] = if packet.kind == 1 { &[0x20, 2, 0, 0] } else { &[0x90, 3, 0, 1, 0x80] };
                 stream.write_all(answer).await.unwrap();
             }

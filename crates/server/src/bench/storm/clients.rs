@@ -4,9 +4,9 @@
 use crate::{
     bench::{devices::Devices, latency::Latencies},
     failure::Failure,
-    mqtt::MqttConnection,
 };
 use rand::Rng;
+use rollcall_client::mqtt::MqttConnection;
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},

@@ -10,8 +10,8 @@ use crate::{
         tally::Said,
     },
     failure::Failure,
-    http::{ExchangeError, HttpConnection, PlainUrl, basic},
 };
+use rollcall_client::http::{ExchangeError, HttpConnection, PlainUrl, basic};
 use std::{
     net::SocketAddr,
     sync::{

@@ -4,9 +4,9 @@ use super::measure;
 use crate::{
     bench::arguments::{BenchCommand, BenchStormArguments},
     cli::{Cli, Command},
-    in_test_server::{InTestServer, http_server, response, serve},
 };
 use clap::Parser;
+use rollcall_client::test_server::{InTestServer, http_server, response, serve};
 use std::{
     collections::BTreeMap,
     io::ErrorKind,

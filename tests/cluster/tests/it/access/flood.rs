@@ -1,9 +1,9 @@
 //! A flood of connections that never become clients: half open, slow, garbage. Healthy clients get in beside it, and
 //! queries are answered.
 
-use rollcall_test_cluster::ending::StopsThreads;
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, kind};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind};
 use rollcall_test_cluster::{Cluster, Options, deadline, metrics, open_files};
+use rollcall_test_cluster::{ending::StopsThreads, mqtt::user_connect};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -93,10 +93,10 @@ fn flood(to: SocketAddr, count: usize, says: Says, flood: &Flood) {
 
 /// Connects, whatever else the node has to do.
 fn let_in(cluster: &Cluster, client_id: &str) -> Connection {
-    let connect = Connect::new(Version::V5, client_id);
+    let connect = user_connect(Version::V5, client_id);
     deadline::until(&format!("{client_id} is let in"), KEPT_OUT_AFTER, || {
         let mut connection = Connection::open(cluster.nodes[0].addresses.mqtt, connect.version)?;
-        connection.send(&connect.encode())?;
+        connection.send(&connect.bytes())?;
         match connection.next(KEPT_OUT_AFTER) {
             Arrival::Packet(packet) if packet.kind() == kind::CONNACK => match packet.body[1] {
                 0 => Ok(connection),

@@ -1,9 +1,9 @@
 //! Limits of the instance: levels and rates follow the demand from node to node, and what is beyond them is refused in the
 //! words of its version.
 
-use rollcall_test_cluster::ending::StopsThreads;
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Refused, Version, kind};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Refused, Version, kind};
 use rollcall_test_cluster::{Cluster, Options, deadline, metrics};
+use rollcall_test_cluster::{ending::StopsThreads, mqtt::user_connect};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ fn limited(cluster: &Cluster, kind: &str) -> f64 {
 }
 
 fn connect(cluster: &Cluster, place: usize, version: Version, client_id: &str) -> Result<Connection, u8> {
-    match Connection::connect(cluster.nodes[place].addresses.mqtt, &Connect::new(version, client_id)) {
+    match Connection::connect(cluster.nodes[place].addresses.mqtt, &user_connect(version, client_id)) {
         Ok((connection, _)) => Ok(connection),
         Err(Refused::Code(code)) => Err(code),
         Err(other) => panic!("{other:?}"),
@@ -38,7 +38,7 @@ fn connect(cluster: &Cluster, place: usize, version: Version, client_id: &str) -
 
 /// The last code of the SUBACK.
 fn subscribe(connection: &mut Connection, filter: &str) -> u8 {
-    connection.send(&rollcall_test_cluster::mqtt::subscribe(connection.version(), filter)).unwrap();
+    connection.send(&rollcall_test_cluster::mqtt::subscribe(connection.version(), 1, &[(filter, 0)])).unwrap();
     match connection.next(WITHIN) {
         Arrival::Packet(packet) if packet.kind() == kind::SUBACK => *packet.body.last().unwrap(),
         other => panic!("no SUBACK but {other:?}"),

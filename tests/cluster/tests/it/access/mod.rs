@@ -9,10 +9,13 @@ pub(crate) mod quota_messages;
 pub(crate) mod slowed;
 
 use crate::presence::events::{next_event, text, watcher};
-use rollcall_test_cluster::config::{ADMIN, OPERATOR, USER};
 use rollcall_test_cluster::http::{self, Response, basic};
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Refused, Version};
 use rollcall_test_cluster::{Cluster, deadline};
+use rollcall_test_cluster::{
+    config::{ADMIN, OPERATOR, USER},
+    mqtt::user_connect,
+};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -71,17 +74,13 @@ fn assert_closed(connection: &mut Connection) {
 
 fn refused(cluster: &Cluster, place: usize, connect: &Connect) -> Refused {
     match Connection::connect(cluster.nodes[place].addresses.mqtt, connect) {
-        Ok(_) => panic!("{} was let in", connect.client_id),
+        Ok(_) => panic!("{} was let in", connect.client_id()),
         Err(refused) => refused,
     }
 }
 
 fn as_user(username: &str, password: &str, client_id: &str) -> Connect {
-    Connect {
-        username: Some(username.to_owned()),
-        password: Some(password.to_owned()),
-        ..Connect::new(Version::V5, client_id)
-    }
+    Connect { username: Some(username.into()), password: Some(password.into()), ..user_connect(Version::V5, client_id) }
 }
 
 #[test]
@@ -139,8 +138,8 @@ fn a_policy_changed_on_one_node_stops_a_subscription_on_another() {
 fn a_block_rule_made_on_one_node_closes_clients_of_another_until_it_expires() {
     let cluster = Cluster::beside_others();
     let mut events = watcher(&cluster, 0, "events", "$events/client_disconnected", 1);
-    let bad = Connect::new(Version::V5, "bad-5");
-    let bad_3 = Connect::new(Version::V311, "bad-3");
+    let bad = user_connect(Version::V5, "bad-5");
+    let bad_3 = user_connect(Version::V311, "bad-3");
     let (mut new, mut old) = (cluster.connect_as(2, &bad), cluster.connect_as(2, &bad_3));
     let mut good = cluster.connect(2, "good");
     let rule = json!({"kind": "client_id", "include": "bad*", "expires_in_s": BLOCKED_S});

@@ -1,6 +1,6 @@
 //! The quota over MQTT messages, at three nodes: what each version sees of it, and that no second has more than the limit.
 
-use rollcall_test_cluster::mqtt::{Connect, Connection, Version};
+use rollcall_test_cluster::mqtt::{Connection, Version, user_connect};
 use rollcall_test_cluster::{Cluster, Options, metrics};
 use std::net::SocketAddr;
 use std::thread;
@@ -33,7 +33,7 @@ impl Answered {
 
 /// Publishes as fast as PUBACKs come, and gives the answers once grants have settled.
 fn publish(to: SocketAddr, version: Version, client_id: &str) -> Vec<Answered> {
-    let (mut connection, _) = Connection::connect(to, &Connect::new(version, client_id)).unwrap();
+    let (mut connection, _) = Connection::connect(to, &user_connect(version, client_id)).unwrap();
     let began = Instant::now();
     let mut answered = Vec::new();
     while began.elapsed() < SETTLED_WITHIN + MEASURED_FOR {
@@ -103,7 +103,7 @@ fn no_second_has_more_messages_than_the_limit_and_each_version_hears_of_it_in_it
 
     // Of QoS 0 nobody hears anything; what is too much is dropped and counted.
     let before = dropped(&cluster);
-    let (mut connection, _) = Connection::connect(nodes[0], &Connect::new(Version::V5, "q0")).unwrap();
+    let (mut connection, _) = Connection::connect(nodes[0], &user_connect(Version::V5, "q0")).unwrap();
     let (began, sent) = (Instant::now(), 20 * LIMIT);
     for _ in 0..sent {
         connection.publish("quota/0", b"p").unwrap();

@@ -1,6 +1,6 @@
 //! An MQTT 3 client over quota, which cannot be told so, is slowed down to what it may, and no further.
 
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, user_connect};
 use rollcall_test_cluster::{Cluster, Options, metrics};
 use std::time::{Duration, Instant};
 
@@ -37,7 +37,7 @@ fn publish(connection: &mut Connection, last: &mut u16, lasts: Duration) -> u32 
 #[test]
 fn an_mqtt_3_publisher_over_quota_reaches_what_the_instance_may_and_is_counted_once() {
     let cluster = Cluster::start(Options { messages_per_second: LIMIT, ..Options::beside_others() });
-    let mut publisher = cluster.connect_as(0, &Connect::new(Version::V311, "publisher"));
+    let mut publisher = cluster.connect_as(0, &user_connect(Version::V311, "publisher"));
     let mut last = 0;
     let before = publish(&mut publisher, &mut last, SETTLED_WITHIN);
     let began = Instant::now();

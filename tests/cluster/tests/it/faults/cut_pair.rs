@@ -1,8 +1,8 @@
 //! Two nodes that do not reach each other while a third reaches both: everything goes on, over the third.
 
-use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
 use rollcall_test_cluster::{Cluster, Options, deadline, metrics, tools};
+use rollcall_test_cluster::{ending::StopsThreads, mqtt::user_connect};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
@@ -43,7 +43,7 @@ impl Run {
 
     /// Publishes numbers from 1 on, each at every QoS, as far as the gate is open.
     fn publish(&self, to: SocketAddr, last: u64) {
-        let (mut connection, _) = Connection::connect(to, &Connect::new(Version::V5, "publisher")).unwrap();
+        let (mut connection, _) = Connection::connect(to, &user_connect(Version::V5, "publisher")).unwrap();
         let (mut next, mut id, mut waiting) = (1, 0_u16, std::collections::BTreeSet::new());
         let mut moved = Instant::now();
         while !self.over.load(SeqCst) && (next <= last || !waiting.is_empty()) {
@@ -165,16 +165,16 @@ fn everything_works(cluster: &Cluster, near: usize, far: usize, round: usize) {
     assert!(begun.elapsed() < 20 * USUAL, "{:?}", begun.elapsed());
 
     // A session goes with its client to the node on the other side.
-    let traveller = Connect { clean: false, ..Connect::new(Version::V311, &format!("traveller-{round}")) };
+    let traveller = Connect { clean: false, ..user_connect(Version::V311, &format!("traveller-{round}")) };
     let mut there = cluster.connect_as(near, &traveller);
     assert_eq!(there.subscribe_at("travel", 1), Ok(Vec::new()));
     drop(there);
-    cluster.wait_online(&[near, far], &traveller.client_id, false, cluster.offline_within());
+    cluster.wait_online(&[near, far], &traveller.client_id(), false, cluster.offline_within());
     assert_eq!(publisher.publish_acknowledged("travel", b"follows", false), Ok(0));
     let (mut here, connack) = Connection::connect(cluster.nodes[far].addresses.mqtt, &traveller).unwrap();
     assert!(connack.session_present, "the session came");
     assert_eq!(take(&mut here), b"follows");
-    cluster.assert_online(&[near, far], &traveller.client_id, true);
+    cluster.assert_online(&[near, far], &traveller.client_id(), true);
 }
 
 #[test]

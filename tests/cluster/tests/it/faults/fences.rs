@@ -1,6 +1,6 @@
 //! Dead and paused nodes: their clients turn offline in time, and a node past its lease says nothing more to anybody.
 
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Version, Will};
+use rollcall_test_cluster::mqtt::{Arrival, Version, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
 use std::time::{Duration, Instant};
 
@@ -31,8 +31,8 @@ fn the_will_of_a_dead_nodes_client_is_published_once() {
     for watcher in &mut watchers {
         watcher.subscribe("wills/#").unwrap();
     }
-    let mut connect = Connect::new(Version::V5, "doomed");
-    connect.will = Some(Will { topic: "wills/doomed".to_owned(), payload: b"gone".to_vec() });
+    let mut connect = user_connect(Version::V5, "doomed");
+    connect = connect.will("wills/doomed", "gone", 0, false);
     let _doomed = cluster.connect_as(0, &connect);
     cluster.nodes[0].kill();
     for watcher in &mut watchers {

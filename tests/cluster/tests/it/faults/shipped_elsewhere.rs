@@ -1,9 +1,9 @@
 //! Faults that well-tested systems have shipped, each as a scenario here. Two more are scripted in the Raft simulation,
 //! where a message can be held at will; `docs/internals/testing.md` has the whole list.
 
-use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Version, kind};
 use rollcall_test_cluster::{Answer, Cluster, Options, deadline, http, metrics, tools};
+use rollcall_test_cluster::{ending::StopsThreads, mqtt::user_connect};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -63,7 +63,7 @@ fn a_read_is_never_answered_by_a_leader_that_stood_still() {
                 .collect();
             cluster.nodes[leader].pause();
             let new = deadline::until("a claim under another leader", SOON, || {
-                let connect = Connect::new(Version::V5, &id);
+                let connect = user_connect(Version::V5, &id);
                 let to = cluster.nodes[others[round % 2]].addresses.mqtt;
                 rollcall_test_cluster::mqtt::Connection::connect(to, &connect).map_err(|refused| format!("{refused:?}"))
             });
@@ -277,7 +277,7 @@ fn of_two_connections_across_a_cut_exactly_one_stays() {
         let before = cluster.ask(others[0], &id).unwrap().epoch;
         cluster.network.as_ref().unwrap().cut_from_peers(alone);
         let mut new = deadline::until("a claim on the other side", SOON, || {
-            let connect = Connect::new(Version::V5, &id);
+            let connect = user_connect(Version::V5, &id);
             let to = cluster.nodes[others[0]].addresses.mqtt;
             rollcall_test_cluster::mqtt::Connection::connect(to, &connect)
                 .map(|(connection, _)| connection)
@@ -322,12 +322,12 @@ fn a_jump_of_the_wall_clock_ends_no_keep_alive_early() {
     let mut pinging: Vec<_> = (0..3)
         .map(|place| {
             let connect =
-                Connect { keep_alive_s: keep_alive, ..Connect::new(Version::V311, &format!("pinging-{place}")) };
+                Connect { keep_alive_s: keep_alive, ..user_connect(Version::V311, &format!("pinging-{place}")) };
             cluster.connect_as(place, &connect)
         })
         .collect();
     for (round, offset) in ["+3600", "-3600", "+0"].into_iter().enumerate() {
-        let silent = Connect { keep_alive_s: keep_alive, ..Connect::new(Version::V311, &format!("silent-{round}")) };
+        let silent = Connect { keep_alive_s: keep_alive, ..user_connect(Version::V311, &format!("silent-{round}")) };
         let _silent = cluster.connect_as(round % 3, &silent);
         let since = Instant::now();
         for file in &offsets {

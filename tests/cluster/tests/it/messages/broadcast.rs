@@ -1,6 +1,6 @@
 //! One topic, many subscribers over three nodes: every one gets each message once, in order.
 
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, kind};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind, user_connect};
 use rollcall_test_cluster::{Cluster, Options};
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ type Subscriber = (Connection, u8);
 fn subscribed(cluster: &Cluster, number: usize) -> Subscriber {
     let (node, qos) = (number % 3, u8::try_from(number / 3 % 3).unwrap());
     let version = if number.is_multiple_of(2) { Version::V5 } else { Version::V311 };
-    let connect = Connect::new(version, &format!("listener-{number}")).keep_alive(0);
+    let connect = user_connect(version, &format!("listener-{number}")).keep_alive(0);
     let mut connection = cluster.connect_as(node, &connect);
     assert_eq!(connection.subscribe_at(TOPIC, qos), Ok(Vec::new()));
     (connection, qos)

@@ -1,7 +1,8 @@
 //! What a client leaves behind when its connection is lost, and how long: its will, and its session.
 
-use rollcall_test_cluster::Cluster;
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, Will, kind};
+use rollcall_client::mqtt::properties::{SESSION_EXPIRY, WILL_DELAY, interval};
+use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, kind};
+use rollcall_test_cluster::{Cluster, mqtt::user_connect};
 use std::time::{Duration, Instant};
 
 /// Until something has come that is due now.
@@ -10,19 +11,14 @@ const DELAY: Duration = Duration::from_secs(4);
 
 /// A connection with a session that is kept for so long, and a will that waits for `DELAY`.
 fn leaving(cluster: &Cluster, place: usize, id: &str, session_expiry_s: u32) -> Connection {
-    let connect = Connect {
-        clean: false,
-        will: Some(Will { topic: format!("wills/{id}"), payload: b"gone".to_vec() }),
-        will_delay_s: u32::try_from(DELAY.as_secs()).unwrap(),
-        session_expiry_s,
-        ..Connect::new(Version::V5, id)
-    };
+    let delay = interval(WILL_DELAY, u32::try_from(DELAY.as_secs()).unwrap());
+    let connect = lasting(id, session_expiry_s).will(&format!("wills/{id}"), "gone", 0, false).will_properties(&delay);
     cluster.connect_as(place, &connect)
 }
 
 /// Comes back to what is kept; true when a session was there.
 fn returns(cluster: &Cluster, place: usize, id: &str) -> (Connection, bool) {
-    let connect = Connect { clean: false, session_expiry_s: 60, ..Connect::new(Version::V5, id) };
+    let connect = lasting(id, 60);
     let (connection, connack) = Connection::connect(cluster.nodes[place].addresses.mqtt, &connect).unwrap();
     (connection, connack.session_present)
 }
@@ -35,6 +31,10 @@ fn will(watcher: &mut Connection, within: Duration) -> String {
 }
 
 /// MQTT-3.1.3-9: a will whose client returns within the delay is not sent, wherever it returns.
+fn lasting(id: &str, session_expiry_s: u32) -> Connect {
+    Connect { clean: false, ..user_connect(Version::V5, id) }.with(&interval(SESSION_EXPIRY, session_expiry_s))
+}
+
 #[test]
 fn a_will_that_waits_is_cancelled_by_a_return_to_any_node() {
     let cluster = Cluster::beside_others();

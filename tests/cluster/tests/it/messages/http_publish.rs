@@ -1,10 +1,13 @@
 //! Messages that are published over HTTP reach whom those of MQTT clients reach, on every node, with all that MQTT 5 has
 //! beside a payload.
 
-use rollcall_test_cluster::config::{FORBIDDEN_USER, USER};
 use rollcall_test_cluster::http::{Response, basic, exchange, post};
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Delivered, Packet, Version};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Delivered, Packet, Version};
 use rollcall_test_cluster::{Cluster, Options};
+use rollcall_test_cluster::{
+    config::{FORBIDDEN_USER, USER},
+    mqtt::user_connect,
+};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -65,7 +68,7 @@ fn a_message_reaches_subscribers_of_every_qos_on_every_node_once() {
     for place in 0..3 {
         for qos in 0..3_u8 {
             let version = if qos == 1 { Version::V311 } else { Version::V5 };
-            let connect = Connect::new(version, &format!("n{place}-qos{qos}"));
+            let connect = user_connect(version, &format!("n{place}-qos{qos}"));
             let mut connection = cluster.connect_as(place, &connect);
             assert!(connection.subscribe_at("fleet/+", qos).unwrap().is_empty());
             subscribers.push((qos, connection));
@@ -95,7 +98,7 @@ fn a_message_reaches_subscribers_of_every_qos_on_every_node_once() {
 #[test]
 fn a_subscriber_sees_every_property_of_mqtt_5() {
     let cluster = Cluster::beside_others();
-    let mut subscriber = cluster.connect_as(2, &Connect::new(Version::V5, "subscriber"));
+    let mut subscriber = cluster.connect_as(2, &user_connect(Version::V5, "subscriber"));
     subscriber.subscribe_at("t", 1).unwrap();
     let parameters = "ResponseTopic=sample%2Fresponse%2Ftopic&CorrelationData=SN%000001%FF&ContentType=application%2Fjson\
                       &PayloadFormatIndicator=1&UserProp.2.Key=second&UserProp.2.Value=2&UserProp.1.Key=sampleKey\
@@ -134,13 +137,13 @@ fn a_retained_message_is_committed_when_it_is_answered_and_an_empty_one_clears_i
     let cluster = Cluster::beside_others();
     for (round, qos) in [0, 1, 2].into_iter().enumerate() {
         taken(&publish(&cluster, round, &format!("kept?retained=true&qos={qos}"), b"value"));
-        let mut late = cluster.connect_as((round + 1) % 3, &Connect::new(Version::V5, "late"));
+        let mut late = cluster.connect_as((round + 1) % 3, &user_connect(Version::V5, "late"));
         let before = late.subscribe_at("kept", 1).unwrap();
         let got = before.into_iter().next().unwrap_or_else(|| packet(&mut late)).delivered(Version::V5).unwrap();
         assert_eq!((got.payload.as_slice(), got.retain, got.qos), (&b"value"[..], true, u8::from(qos > 0)));
         taken(&publish(&cluster, (round + 2) % 3, "kept?retained=true", b""));
         assert_eq!(message(&mut late).payload, b"");
-        let mut later = cluster.connect_as(round, &Connect::new(Version::V5, "later"));
+        let mut later = cluster.connect_as(round, &user_connect(Version::V5, "later"));
         assert!(later.subscribe_at("kept", 1).unwrap().is_empty());
         quiet(&mut later);
     }
@@ -150,7 +153,7 @@ fn a_retained_message_is_committed_when_it_is_answered_and_an_empty_one_clears_i
 fn a_message_for_one_client_finds_it_on_any_node() {
     let cluster = Cluster::beside_others();
     for place in 0..3 {
-        let mut device = cluster.connect_as(place, &Connect::new(Version::V5, "fleet/device"));
+        let mut device = cluster.connect_as(place, &user_connect(Version::V5, "fleet/device"));
         let answer = publish(&cluster, 0, "first%2Fp2p%2Ffleet%2Fdevice", b"for you");
         taken(&answer);
         assert_eq!(answer.header("rollcall-matched"), Some("true"));

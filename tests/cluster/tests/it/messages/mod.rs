@@ -13,7 +13,7 @@ pub(crate) mod retained;
 pub(crate) mod sharing;
 pub(crate) mod slow_consumers;
 
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, user_connect};
 use rollcall_test_cluster::{Cluster, Options, deadline};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -67,7 +67,7 @@ impl Run {
 
     /// Publishes every number at every QoS, in order, then the end of each stream.
     fn publish(&self, to: SocketAddr, numbers: u64) {
-        let (mut connection, _) = Connection::connect(to, &Connect::new(Version::V5, "publisher")).unwrap();
+        let (mut connection, _) = Connection::connect(to, &user_connect(Version::V5, "publisher")).unwrap();
         let mut waiting = BTreeSet::new();
         let (mut next, mut id) = (0, 0_u16);
         let mut moved = Instant::now();
@@ -174,7 +174,7 @@ fn through_all_pairs_of_qos_none_is_lost_doubled_or_overtaken_while_a_node_is_ki
     let to = cluster.nodes[0].addresses.mqtt;
     let connect = |node: usize, qos: u8| {
         let version = if node == 2 { Version::V311 } else { Version::V5 };
-        let mut connect = Connect::new(version, &format!("at-n{}-{qos}", node + 1));
+        let mut connect = user_connect(version, &format!("at-n{}-{qos}", node + 1));
         connect.clean = node != 2;
         connect
     };

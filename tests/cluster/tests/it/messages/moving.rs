@@ -1,10 +1,10 @@
 //! Sessions that move with their clients from node to node.
 
-use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::http::{basic, request};
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Packet, Refused, Version, kind};
+use rollcall_test_cluster::{Cluster, mqtt::user_connect};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -14,13 +14,13 @@ const CLIENT: &str = "traveller";
 
 /// Connects with what was there before; true when there was a session.
 fn travel(cluster: &Cluster, place: usize) -> (Connection, bool) {
-    travel_as(cluster, place, Connect::new(Version::V311, CLIENT))
+    travel_as(cluster, place, user_connect(Version::V311, CLIENT))
 }
 
 /// The same as one who may subscribe to events.
 fn travel_as_operator(cluster: &Cluster, place: usize) -> (Connection, bool) {
-    let username = Some(OPERATOR.0.to_owned());
-    travel_as(cluster, place, Connect { username, ..Connect::new(Version::V311, CLIENT) }.password(OPERATOR.1))
+    let username = Some(OPERATOR.0.into());
+    travel_as(cluster, place, Connect { username, ..user_connect(Version::V311, CLIENT) }.password(OPERATOR.1))
 }
 
 fn travel_as(cluster: &Cluster, place: usize, connect: Connect) -> (Connection, bool) {
@@ -201,8 +201,8 @@ fn another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere() {
     cluster.wait_online(&[0, 1, 2], CLIENT, false, cluster.offline_within());
     publish(&mut publisher, 0..3);
     let intrude = |place: usize, clean| {
-        let username = Some(OPERATOR.0.to_owned());
-        let connect = Connect { clean, username, ..Connect::new(Version::V311, CLIENT).password(OPERATOR.1) };
+        let username = Some(OPERATOR.0.into());
+        let connect = Connect { clean, username, ..user_connect(Version::V311, CLIENT).password(OPERATOR.1) };
         Connection::connect(cluster.nodes[place].addresses.mqtt, &connect)
     };
     for (place, clean) in [(1, true), (2, false), (0, true)] {

@@ -1,8 +1,8 @@
 //! Which node gets which message: those whose subscribers want it, from the SUBACK on.
 
-use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
 use rollcall_test_cluster::{Cluster, Options, deadline, metrics};
+use rollcall_test_cluster::{ending::StopsThreads, mqtt::user_connect};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -241,7 +241,7 @@ fn what_a_member_leaves_goes_to_members_on_other_nodes() {
 #[test]
 fn members_with_a_connection_come_first_wherever_they_are() {
     let cluster = Cluster::beside_others();
-    let connect = Connect { clean: false, ..Connect::new(Version::V311, "away") };
+    let connect = Connect { clean: false, ..user_connect(Version::V311, "away") };
     let mut away = cluster.connect_as(0, &connect);
     assert_eq!(away.subscribe_at(GROUP, 1), Ok(Vec::new()));
     let mut here = member(&cluster, 1);

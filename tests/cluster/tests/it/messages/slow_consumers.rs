@@ -1,7 +1,7 @@
 //! A consumer that reads more slowly than a client on another node publishes: the publisher is slowed down, and nothing
 //! is lost.
 
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, kind};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind, user_connect};
 use rollcall_test_cluster::{Cluster, Options, metrics};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ const WITHIN: Duration = Duration::from_secs(10);
 
 /// Publishes all numbers and gives how long it took.
 fn publish(to: SocketAddr) -> Duration {
-    let (mut connection, _) = Connection::connect(to, &Connect::new(Version::V5, "publisher")).unwrap();
+    let (mut connection, _) = Connection::connect(to, &user_connect(Version::V5, "publisher")).unwrap();
     let begun = Instant::now();
     let (mut sent, mut acknowledged) = (0, 0);
     while acknowledged < NUMBERS {
@@ -68,7 +68,7 @@ fn total(cluster: &Cluster, place: usize, name: &str, label: &str) -> f64 {
 #[test]
 fn a_publisher_is_slowed_down_to_the_pace_of_a_consumer_on_another_node() {
     let cluster = Cluster::start(Options { messages_per_second: 0, ..Options::beside_others() });
-    let mut consumer = cluster.connect_as(1, &Connect::new(Version::V311, "consumer"));
+    let mut consumer = cluster.connect_as(1, &user_connect(Version::V311, "consumer"));
     assert_eq!(consumer.subscribe_at("slow", 1), Ok(Vec::new()));
     let to = cluster.nodes[0].addresses.mqtt;
     let (heard, took) = std::thread::scope(|scope| {

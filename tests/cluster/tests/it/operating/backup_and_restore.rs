@@ -1,10 +1,13 @@
 //! A backup that is taken while the cluster serves, all of that cluster lost, and a new one that goes on from it.
 
-use rollcall_test_cluster::config::{ADMIN, OPERATOR, USER};
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::http::{self, basic};
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, Will};
+use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
 use rollcall_test_cluster::{Cluster, Options, binary, deadline};
+use rollcall_test_cluster::{
+    config::{ADMIN, OPERATOR, USER},
+    mqtt::user_connect,
+};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -49,7 +52,7 @@ fn send(cluster: &Cluster, place: usize, file: &[u8]) -> http::Response {
 }
 
 fn as_account(id: &str, account: (&str, &str)) -> Connect {
-    Connect { username: Some(account.0.to_owned()), ..Connect::new(Version::V5, id).password(account.1) }
+    Connect { username: Some(account.0.into()), ..user_connect(Version::V5, id).password(account.1) }
 }
 
 /// Retained messages below `kept/`, as a new subscriber gets them.
@@ -87,8 +90,7 @@ fn backed_up(file: &Path) -> BTreeMap<String, u64> {
     put(&cluster, "policies/closed/place", &json!({"place": 0}));
     let ids: Vec<String> = (0..CLIENTS).map(|number| format!("device-{number}")).collect();
     let mut clients: Vec<Connection> = ids.iter().enumerate().map(|(n, id)| cluster.connect(n % 3, id)).collect();
-    let will = Some(Will { topic: "gone".to_owned(), payload: b"will".to_vec() });
-    let _owing = cluster.connect_as(1, &Connect { will, ..Connect::new(Version::V5, "owes") });
+    let _owing = cluster.connect_as(1, &user_connect(Version::V5, "owes").will("gone", "will", 0, false));
     cluster.connect(0, "left").disconnect().unwrap();
     for number in 0..5 {
         let code = clients[0].publish_acknowledged(&format!("kept/{number}"), b"before", true).unwrap();
@@ -144,7 +146,7 @@ fn a_new_cluster_goes_on_from_a_backup_that_was_taken_under_load() {
     let mut cluster = Cluster::awaiting_restore(Options::beside_others());
     let served = |place: usize| cluster.status(place, "device-0").unwrap().status;
     assert_eq!(ALL.map(served), [503; 3], "an empty cluster is no answer");
-    assert!(Connection::connect(cluster.nodes[0].addresses.mqtt, &Connect::new(Version::V5, "early")).is_err());
+    assert!(Connection::connect(cluster.nodes[0].addresses.mqtt, &user_connect(Version::V5, "early")).is_err());
     // What is no whole backup changes nothing: it is seen before it is sent, or else by the node.
     let mut flipped = whole.clone();
     let place = flipped.len() / 2;

@@ -1,6 +1,6 @@
 //! SIGTERM: a node sends its clients away, releases their claims, hands leadership over and stops.
 
-use rollcall_test_cluster::mqtt::{Connect, Version, kind};
+use rollcall_test_cluster::mqtt::{Version, kind, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn a_terminated_node_takes_its_clients_offline_at_once_and_disturbs_nobody_else(
         let leaving = (cluster.leader() + round) % 3;
         let others = cluster.others(leaving);
         let mut v5: Vec<_> = (0..10).map(|n| cluster.connect(leaving, &format!("v5-{round}-{n}"))).collect();
-        let mut v3 = cluster.connect_as(leaving, &Connect::new(Version::V311, &format!("v3-{round}")));
+        let mut v3 = cluster.connect_as(leaving, &user_connect(Version::V311, &format!("v3-{round}")));
         let mut staying: Vec<_> =
             others.iter().map(|place| cluster.connect(*place, &format!("staying-{round}-{place}"))).collect();
 

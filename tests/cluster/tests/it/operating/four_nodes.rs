@@ -1,8 +1,8 @@
 //! More nodes than replicas: a node answers, claims and learns for partitions of which it holds no replica.
 
-use rollcall_test_cluster::metrics::Sample;
-use rollcall_test_cluster::mqtt::{Connect, Connection, Version, kind};
+use rollcall_test_cluster::mqtt::{Connection, Version, kind};
 use rollcall_test_cluster::{Cluster, Options, deadline, metrics};
+use rollcall_test_cluster::{metrics::Sample, mqtt::user_connect};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn cluster() -> Cluster {
 /// As a client does whose node cannot serve it for a moment: it comes again.
 fn connect(cluster: &Cluster, place: usize, client_id: &str) -> Connection {
     deadline::until(&format!("{client_id} is let in"), WITHIN, || {
-        let connected = Connection::connect(cluster.nodes[place].addresses.mqtt, &Connect::new(Version::V5, client_id));
+        let connected = Connection::connect(cluster.nodes[place].addresses.mqtt, &user_connect(Version::V5, client_id));
         connected.map(|(connection, _)| connection).map_err(|refused| format!("{refused:?}"))
     })
 }

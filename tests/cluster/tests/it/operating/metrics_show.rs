@@ -1,7 +1,7 @@
 //! What `/metrics` tells of a real cluster while clients come, ask, publish and go, and while a node dies: values, and not only
 //! names. Those of limits, drops and relays are read where these are provoked.
 
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Refused, Version};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Refused, Version, user_connect};
 use rollcall_test_cluster::{Cluster, deadline, metrics};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,7 +46,7 @@ fn connections_are_told_by_how_they_came_and_went() {
     }
     tells(&cluster, 0, "rollcall_disconnects_total", "", 3.0);
 
-    let wrong = Connect::new(Version::V5, "unknown").password("wrong");
+    let wrong = user_connect(Version::V5, "unknown").password("wrong");
     let refused = Connection::connect(cluster.nodes[0].addresses.mqtt, &wrong).map(|_| ());
     assert!(matches!(refused, Err(Refused::Code(0x80..))), "{refused:?}");
     tells(&cluster, 0, "rollcall_connects_total", "result=\"accepted\"", 6.0);

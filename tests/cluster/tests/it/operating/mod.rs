@@ -10,10 +10,13 @@ pub(crate) mod rolling;
 pub(crate) mod traces;
 pub(crate) mod verbs;
 
-use rollcall_test_cluster::config::{ADMIN, OPERATOR};
 use rollcall_test_cluster::http::{self, Response, basic};
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, Will};
+use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
 use rollcall_test_cluster::{Cluster, Options, deadline};
+use rollcall_test_cluster::{
+    config::{ADMIN, OPERATOR},
+    mqtt::user_connect,
+};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -89,9 +92,12 @@ fn the_will_of_a_client_is_seen_and_its_session_deleted_from_any_node() {
     heir.subscribe("gone/+").unwrap();
     for place in ALL {
         let (path, asked) = (format!("clients/owes%2F{place}"), (place + 1) % 3);
-        let will = Will { topic: format!("gone/{place}"), payload: b"bye".to_vec() };
-        let durable =
-            Connect { clean: false, will: Some(will), ..Connect::new(Version::V311, &format!("owes/{place}")) };
+        let durable = Connect { clean: false, ..user_connect(Version::V311, &format!("owes/{place}")) }.will(
+            &format!("gone/{place}"),
+            "bye",
+            0,
+            false,
+        );
         let mut client = cluster.connect_as(place, &durable);
         client.subscribe("held/#").unwrap();
         let owed = json!({
@@ -161,7 +167,7 @@ fn a_drained_node_sends_its_clients_away_leads_nothing_and_answers_until_it_is_t
     let drained = cluster.leader();
     let others = cluster.others(drained);
     let mut v5 = cluster.connect(drained, "moves");
-    let mut v3 = cluster.connect_as(drained, &Connect::new(Version::V311, "closed"));
+    let mut v3 = cluster.connect_as(drained, &user_connect(Version::V311, "closed"));
     let mut stays = cluster.connect(others[0], "stays");
     let path = format!("nodes/n{}/drain", drained + 1);
     let told = call(&cluster, others[1], "POST", &path, &Value::Null);
@@ -181,7 +187,7 @@ fn a_drained_node_sends_its_clients_away_leads_nothing_and_answers_until_it_is_t
     cluster.assert_online(&ALL, "stays", true);
     stays.ping().unwrap();
     let authorization = basic(ADMIN.0, ADMIN.1);
-    let refused = Connection::connect(cluster.nodes[drained].addresses.mqtt, &Connect::new(Version::V5, "late"));
+    let refused = Connection::connect(cluster.nodes[drained].addresses.mqtt, &user_connect(Version::V5, "late"));
     assert!(refused.is_err(), "it lets nobody in");
     // It is still one of those that vote, and reads and changes are answered.
     let block = json!({"kind": "client_id", "include": "nobody"});

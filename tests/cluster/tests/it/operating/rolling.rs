@@ -1,8 +1,8 @@
 //! Restarts, planned and not, under clients that come and go.
 
-use rollcall_test_cluster::ending::StopsThreads;
-use rollcall_test_cluster::mqtt::{Connect, Connection, Version};
+use rollcall_test_cluster::mqtt::{Connection, Version};
 use rollcall_test_cluster::{Cluster, Options, deadline};
+use rollcall_test_cluster::{ending::StopsThreads, mqtt::user_connect};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -85,7 +85,7 @@ fn connects_go_on_when_a_node_dies() {
                             let id = format!("looping-{thread}-{n}");
                             let counts = Instant::now() >= over;
                             let to = cluster.nodes[others[(n + round) % 2]].addresses.mqtt;
-                            let connected = Connection::connect(to, &Connect::new(Version::V5, &id));
+                            let connected = Connection::connect(to, &user_connect(Version::V5, &id));
                             if counts {
                                 tried.fetch_add(1, Ordering::SeqCst);
                                 failed.fetch_add(usize::from(connected.is_err()), Ordering::SeqCst);

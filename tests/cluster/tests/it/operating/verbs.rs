@@ -1,9 +1,12 @@
 //! The operator's verbs, each of them doing what it says on real nodes, for people and as JSON.
 
-use rollcall_test_cluster::config::{ADMIN, OPERATOR, USER};
 use rollcall_test_cluster::http::{self, basic};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Version};
 use rollcall_test_cluster::{Cluster, Options, binary, deadline};
+use rollcall_test_cluster::{
+    config::{ADMIN, OPERATOR, USER},
+    mqtt::user_connect,
+};
 use serde_json::{Value, json};
 use std::{
     process::{Command, Output},
@@ -108,7 +111,7 @@ fn clients_are_listed_by_what_is_wanted_of_them_and_kicked() {
 #[test]
 fn a_device_that_does_not_come_in_is_found_from_any_node() {
     let cluster = Cluster::beside_others();
-    let wrong = Connect { password: Some("old".to_owned()), ..Connect::new(Version::V5, "lost/1") };
+    let wrong = Connect { password: Some("old".into()), ..user_connect(Version::V5, "lost/1") };
     for _ in 0..2 {
         assert!(Connection::connect(cluster.nodes[0].addresses.mqtt, &wrong).is_err());
     }

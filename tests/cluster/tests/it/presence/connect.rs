@@ -1,8 +1,8 @@
 //! CONNECT and what follows it: every version on one port, refusals, endings, messages between nodes.
 
-use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::config::FORBIDDEN_USER;
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Refused, Version, Will, kind};
+use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Refused, Version, kind};
+use rollcall_test_cluster::{Cluster, mqtt::user_connect};
 use rollcall_test_cluster::{Options, deadline};
 use std::time::{Duration, Instant};
 
@@ -18,12 +18,12 @@ fn every_version_connects_over_tcp_and_websocket_and_is_online_on_every_node() {
     for (version, name) in [(Version::V31, "v31"), (Version::V311, "v311"), (Version::V5, "v5")] {
         for place in ALL {
             let id = format!("{name}-tcp-{place}");
-            open.push(cluster.connect_as(place, &Connect::new(version, &id)));
+            open.push(cluster.connect_as(place, &user_connect(version, &id)));
             cluster.assert_online(&ALL, &id, true);
 
             let id = format!("{name}-ws-{place}");
             let mut connection = Connection::open_websocket(cluster.nodes[place].addresses.ws, version).unwrap();
-            connection.introduce(&Connect::new(version, &id)).unwrap();
+            connection.introduce(&user_connect(version, &id)).unwrap();
             open.push(connection);
             cluster.assert_online(&ALL, &id, true);
         }
@@ -63,14 +63,14 @@ fn a_clean_disconnect_and_a_lost_connection_turn_the_client_offline_everywhere()
 fn an_empty_id_is_assigned_one_or_refused_as_each_version_says() {
     let cluster = Cluster::beside_others();
     let to = cluster.nodes[0].addresses.mqtt;
-    let (_v5, connack) = Connection::connect(to, &Connect::new(Version::V5, "")).unwrap();
+    let (_v5, connack) = Connection::connect(to, &user_connect(Version::V5, "")).unwrap();
     let assigned = connack.text_property(0x12).expect("MQTT-3.1.3-7: Assigned Client Identifier");
     cluster.assert_online(&ALL, &assigned, true);
 
-    let (mut v3, _) = Connection::connect(to, &Connect::new(Version::V311, "")).unwrap();
+    let (mut v3, _) = Connection::connect(to, &user_connect(Version::V311, "")).unwrap();
     v3.ping().unwrap();
 
-    let mut kept = Connect::new(Version::V311, "");
+    let mut kept = user_connect(Version::V311, "");
     kept.clean = false;
     assert_eq!(Connection::connect(to, &kept).err(), Some(Refused::Code(2)), "MQTT-3.1.3-8 of 3.1.1");
 }
@@ -82,19 +82,19 @@ fn wrong_credentials_and_a_missing_permission_are_refused_with_the_code_of_the_v
     let refusal = |connect: &Connect| match Connection::connect(to, connect) {
         Err(Refused::Code(code)) => code,
         Err(other) => panic!("{other:?}"),
-        Ok(_) => panic!("{} was let in", connect.client_id),
+        Ok(_) => panic!("{} was let in", connect.client_id()),
     };
-    let wrong = |version| Connect::new(version, "intruder").password("wrong");
+    let wrong = |version| user_connect(version, "intruder").password("wrong");
     assert_eq!(refusal(&wrong(Version::V5)), 0x86);
     assert!([4, 5].contains(&refusal(&wrong(Version::V311))));
 
-    let mut forbidden = Connect::new(Version::V5, "intruder");
+    let mut forbidden = user_connect(Version::V5, "intruder");
     (forbidden.username, forbidden.password) = (Some(FORBIDDEN_USER.0.into()), Some(FORBIDDEN_USER.1.into()));
     assert_eq!(refusal(&forbidden), 0x87);
     forbidden.version = Version::V311;
     assert_eq!(refusal(&forbidden), 5);
 
-    let mut anonymous = Connect::new(Version::V5, "intruder");
+    let mut anonymous = user_connect(Version::V5, "intruder");
     (anonymous.username, anonymous.password) = (None, None);
     assert!([0x86, 0x87].contains(&refusal(&anonymous)));
     cluster.assert_online(&ALL, "intruder", false);
@@ -114,7 +114,7 @@ fn what_is_no_connect_gets_no_connection() {
     assert_eq!(http.to_the_end(SOON).unwrap(), []);
 
     // An unknown protocol level: refused with a code of either version, or closed; never let in.
-    let mut bytes = Connect::new(Version::V311, "future").encode();
+    let mut bytes = user_connect(Version::V311, "future").bytes();
     let level = bytes.windows(4).position(|w| w == b"MQTT").unwrap() + 4;
     bytes[level] = 9;
     let mut future = Connection::open(to, Version::V311).unwrap();
@@ -130,9 +130,9 @@ fn what_is_no_connect_gets_no_connection() {
 fn a_second_connect_ends_the_connection() {
     let cluster = Cluster::beside_others();
     for version in [Version::V311, Version::V5] {
-        let connect = Connect::new(version, "twice");
+        let connect = user_connect(version, "twice");
         let mut connection = cluster.connect_as(2, &connect);
-        connection.send(&connect.encode()).unwrap();
+        connection.send(&connect.bytes()).unwrap();
         // MQTT-3.1.0-2. A v5 server may say why first.
         for packet in connection.to_the_end(SOON).unwrap() {
             assert_eq!((version, packet.kind()), (Version::V5, kind::DISCONNECT), "{packet:?}");
@@ -163,7 +163,7 @@ fn a_message_reaches_subscribers_on_every_node() {
     let versions = [Version::V31, Version::V311, Version::V5];
     let mut subscribers: Vec<(Version, Connection)> = ALL
         .into_iter()
-        .map(|place| (versions[place], Connect::new(versions[place], &format!("subscriber-{place}"))))
+        .map(|place| (versions[place], user_connect(versions[place], &format!("subscriber-{place}"))))
         .enumerate()
         .map(|(place, (version, connect))| (version, cluster.connect_as(place, &connect)))
         .collect();
@@ -186,8 +186,8 @@ fn a_will_is_published_once_when_the_connection_is_lost_and_not_after_a_clean_di
     let mut watcher = cluster.connect(2, "watcher");
     watcher.subscribe("wills/#").unwrap();
     let with_will = |id: &str| {
-        let mut connect = Connect::new(Version::V5, id);
-        connect.will = Some(Will { topic: format!("wills/{id}"), payload: b"gone".to_vec() });
+        let mut connect = user_connect(Version::V5, id);
+        connect = connect.will(&format!("wills/{id}"), "gone", 0, false);
         cluster.connect_as(0, &connect)
     };
     with_will("polite").disconnect().unwrap();
@@ -205,7 +205,7 @@ fn a_client_that_hangs_up_during_its_connect_does_not_stay_online() {
     for round in 0..50 {
         let id = format!("hasty-{round}");
         let mut connection = Connection::open(cluster.nodes[round % 3].addresses.mqtt, Version::V5).unwrap();
-        connection.send(&Connect::new(Version::V5, &id).encode()).unwrap();
+        connection.send(&user_connect(Version::V5, &id).bytes()).unwrap();
         drop(connection);
     }
     for round in 0..50 {

@@ -1,12 +1,12 @@
 //! Streams of presence events: whoever follows one over any nodes, through drops and deaths, sees every transition once,
 //! in the order of the log, and ends with what the status query says.
 
-use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::event_stream::{EventStream, StreamEvent};
 use rollcall_test_cluster::http::basic;
-use rollcall_test_cluster::mqtt::{Connect, Connection, Version};
+use rollcall_test_cluster::mqtt::{Connection, Version};
 use rollcall_test_cluster::{Cluster, Options, binary, deadline};
+use rollcall_test_cluster::{config::OPERATOR, mqtt::user_connect};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
@@ -131,7 +131,7 @@ fn churn(nodes: &[SocketAddr], worker: usize, over: &AtomicBool, acknowledged: &
             Some(connection) => drop(connection.disconnect()),
             None => {
                 let place = (worker + step) % nodes.len();
-                if let Ok((connection, _)) = Connection::connect(nodes[place], &Connect::new(Version::V5, &id)) {
+                if let Ok((connection, _)) = Connection::connect(nodes[place], &user_connect(Version::V5, &id)) {
                     acknowledged.fetch_add(1, Ordering::SeqCst);
                     open.insert(id, connection);
                 }

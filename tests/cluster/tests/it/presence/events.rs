@@ -1,10 +1,10 @@
 //! Client events over MQTT: one for each transition, on every node, with its reason and its place in the log; nothing left
 //! out and nothing told twice, whatever happens to other nodes.
 
-use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
 use rollcall_test_cluster::{Cluster, deadline};
+use rollcall_test_cluster::{config::OPERATOR, mqtt::user_connect};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,9 +26,9 @@ const CONNECTED_WITHIN: Duration = Duration::from_secs(90);
 /// A subscriber of events.
 pub(crate) fn watcher(cluster: &Cluster, place: usize, id: &str, filter: &str, qos: u8) -> Connection {
     let connect = Connect {
-        username: Some(OPERATOR.0.to_owned()),
-        password: Some(OPERATOR.1.to_owned()),
-        ..Connect::new(Version::V5, id)
+        username: Some(OPERATOR.0.into()),
+        password: Some(OPERATOR.1.into()),
+        ..user_connect(Version::V5, id)
     };
     let mut watcher = cluster.connect_as(place, &connect);
     watcher.subscribe_at(filter, qos).unwrap();
@@ -159,16 +159,16 @@ fn every_ending_is_told_once_with_its_reason_at_every_qos_on_every_node() {
     let mut cluster = Cluster::beside_others();
     let mut watchers: Vec<Connection> =
         (0..3_u8).map(|n| watcher(&cluster, usize::from(n), &format!("watcher-{n}"), "$events/+", n)).collect();
-    let resumed = |id: &str| Connect { clean: false, ..Connect::new(Version::V5, id) };
+    let resumed = |id: &str| Connect { clean: false, ..user_connect(Version::V5, id) };
 
     cluster.connect(0, "e-normal").disconnect().unwrap();
     let mut with_will = cluster.connect(1, "e-with-will");
     with_will.send(&[0xe0, 2, 4, 0]).unwrap();
     with_will.to_the_end(SOON).unwrap();
     drop(cluster.connect(2, "e-lost"));
-    let silent = cluster.connect_as(0, &Connect::new(Version::V311, "e-silent").keep_alive(1));
+    let silent = cluster.connect_as(0, &user_connect(Version::V311, "e-silent").keep_alive(1));
     let mut faulty = cluster.connect(1, "e-faulty");
-    faulty.send(&Connect::new(Version::V5, "e-faulty").encode()).unwrap();
+    faulty.send(&user_connect(Version::V5, "e-faulty").bytes()).unwrap();
     faulty.to_the_end(SOON).unwrap();
     let mut taken = cluster.connect_as(2, &resumed("e-taken"));
     let newer = cluster.connect_as(0, &resumed("e-taken"));
@@ -283,7 +283,7 @@ fn a_leader_killed_in_mid_stream_leaves_no_gap_and_tells_nothing_twice() {
                     let mut accepted = 0_usize;
                     for round in 0..STORM_ROUNDS {
                         for client in (0..STORM_CLIENTS).filter(|client| client % 4 == thread) {
-                            let connect = Connect::new(Version::V5, &format!("storm-{client}"));
+                            let connect = user_connect(Version::V5, &format!("storm-{client}"));
                             // Taken over, left, or dropped; refused for a moment while there is no leader.
                             let began = Instant::now();
                             loop {

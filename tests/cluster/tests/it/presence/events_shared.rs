@@ -2,9 +2,9 @@
 //! in order, so that members can keep what they know of their clients.
 
 use crate::presence::events::{check_order, events_until_over, place, text, watcher};
-use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::ending::StopsThreads;
-use rollcall_test_cluster::mqtt::{Connect, Connection, Version};
+use rollcall_test_cluster::mqtt::{Connection, Version};
+use rollcall_test_cluster::{Cluster, mqtt::user_connect};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,7 @@ fn a_group_over_nodes_gets_each_event_once_and_all_of_a_client_in_one_place() {
         let readers: Vec<_> = members.iter_mut().chain([&mut plain]).map(read).collect();
         for round in 0..ROUNDS {
             for client in 0..CLIENTS {
-                let connect = Connect::new(Version::V5, &format!("shared-{client}"));
+                let connect = user_connect(Version::V5, &format!("shared-{client}"));
                 let connection = cluster.connect_as((client + round) % 3, &connect);
                 if round % 2 == 1 {
                     connection.disconnect().unwrap();

@@ -1,9 +1,9 @@
 //! Another keep-alive for a live connection, asked for on any node.
 
-use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::config::USER;
 use rollcall_test_cluster::http::{Response, basic, post, request};
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Version};
+use rollcall_test_cluster::mqtt::{Arrival, Version};
+use rollcall_test_cluster::{Cluster, mqtt::user_connect};
 use std::time::{Duration, Instant};
 
 const ALL: [usize; 3] = [0, 1, 2];
@@ -28,7 +28,7 @@ fn it_is_in_force_at_once_wherever_the_connection_is_and_every_node_tells_it() {
     let cluster = Cluster::beside_others();
     for place in ALL {
         let version = [Version::V31, Version::V311, Version::V5][place];
-        let mut silent = cluster.connect_as(place, &Connect::new(version, "silent").keep_alive(2));
+        let mut silent = cluster.connect_as(place, &user_connect(version, "silent").keep_alive(2));
         let connected = Instant::now();
         assert_eq!(told(&cluster, place, "silent"), (Some(2), Some(3_000)));
         let answer = change(&cluster, (place + 1) % 3, "client-id=silent&interval=30");
@@ -42,7 +42,7 @@ fn it_is_in_force_at_once_wherever_the_connection_is_and_every_node_tells_it() {
         assert_eq!(silent.next(past), Arrival::Silence, "it is not closed");
         silent.ping().unwrap();
         // The next connection has its own.
-        let mut next = cluster.connect_as((place + 2) % 3, &Connect::new(version, "silent").keep_alive(60));
+        let mut next = cluster.connect_as((place + 2) % 3, &user_connect(version, "silent").keep_alive(60));
         assert_eq!(told(&cluster, place, "silent"), (Some(60), Some(90_000)));
         next.ping().unwrap();
         next.disconnect().unwrap();
@@ -53,8 +53,8 @@ fn it_is_in_force_at_once_wherever_the_connection_is_and_every_node_tells_it() {
 #[test]
 fn what_cannot_be_changed_is_refused_and_leaves_the_connection_as_it_is() {
     let cluster = Cluster::beside_others();
-    let mut without = cluster.connect_as(0, &Connect::new(Version::V5, "without").keep_alive(0));
-    let mut with = cluster.connect_as(1, &Connect::new(Version::V311, "with").keep_alive(100));
+    let mut without = cluster.connect_as(0, &user_connect(Version::V5, "without").keep_alive(0));
+    let mut with = cluster.connect_as(1, &user_connect(Version::V311, "with").keep_alive(100));
     for place in ALL {
         for (query, status, code) in [
             ("client-id=without&interval=60", 409, "no_keep_alive"),

@@ -1,7 +1,7 @@
 //! Keep-alive: a client that falls silent is offline by one and a half times its keep-alive; others are left alone.
 
 use crate::presence::events::{events_until, number, text, watcher};
-use rollcall_test_cluster::mqtt::{Connect, Connection, Version, kind};
+use rollcall_test_cluster::mqtt::{Connection, Version, kind, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,13 +18,13 @@ fn a_silent_client_is_offline_by_one_and_a_half_times_its_keep_alive() {
     let mut watcher = watcher(&cluster, 0, "watcher", "$events/client_disconnected", 1);
     let mut silent = Vec::new();
     for (number, version) in [Version::V31, Version::V311, Version::V5].into_iter().enumerate() {
-        let connect = Connect::new(version, &format!("silent-{number}")).keep_alive(2);
-        silent.push((version, connect.client_id.clone(), Instant::now(), cluster.connect_as(number, &connect)));
-        let connect = Connect::new(version, &format!("silent-ws-{number}")).keep_alive(2);
+        let connect = user_connect(version, &format!("silent-{number}")).keep_alive(2);
+        silent.push((version, connect.client_id(), Instant::now(), cluster.connect_as(number, &connect)));
+        let connect = user_connect(version, &format!("silent-ws-{number}")).keep_alive(2);
         let began = Instant::now();
         let mut connection = Connection::open_websocket(cluster.nodes[number].addresses.ws, version).unwrap();
         connection.introduce(&connect).unwrap();
-        silent.push((version, connect.client_id, began, connection));
+        silent.push((version, connect.client_id(), began, connection));
     }
     let bound = Duration::from_secs(3);
     // Not too early: a client may be late by half its keep-alive.
@@ -60,7 +60,7 @@ fn stays(cluster: &Cluster, place: usize, id: &str, say: fn(&mut Connection) -> 
     let silent_at_most = Duration::from_millis(u64::from(KEEP_ALIVE_S) * 1_500);
     deadline::until(&format!("{id} keeps its word"), SOON * 2, || {
         let mut last = Instant::now();
-        let connect = Connect::new(Version::V5, id).keep_alive(KEEP_ALIVE_S);
+        let connect = user_connect(Version::V5, id).keep_alive(KEEP_ALIVE_S);
         let connected = Connection::connect(cluster.nodes[place].addresses.mqtt, &connect);
         let (mut connection, _) = connected.map_err(|refused| format!("{refused:?}"))?;
         let mut is_heard = || {
@@ -88,7 +88,7 @@ fn stays(cluster: &Cluster, place: usize, id: &str, say: fn(&mut Connection) -> 
 #[test]
 fn a_client_that_pings_or_publishes_stays_and_keep_alive_0_never_ends() {
     let cluster = Cluster::beside_others();
-    let mut without = cluster.connect_as(2, &Connect::new(Version::V311, "without").keep_alive(0));
+    let mut without = cluster.connect_as(2, &user_connect(Version::V311, "without").keep_alive(0));
     let epoch = cluster.answer(1, "without").epoch;
     thread::scope(|scope| {
         scope.spawn(|| stays(&cluster, 0, "pinging", Connection::ping));

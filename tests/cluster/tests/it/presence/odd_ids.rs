@@ -1,9 +1,9 @@
 //! Client ids that are hard to write into a path: each must be found under its own name, and under no other.
 
-use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::config::USER;
 use rollcall_test_cluster::http::basic;
-use rollcall_test_cluster::mqtt::{Connect, Version};
+use rollcall_test_cluster::mqtt::Version;
+use rollcall_test_cluster::{Cluster, mqtt::user_connect};
 
 const ALL: [usize; 3] = [0, 1, 2];
 
@@ -36,7 +36,7 @@ fn any_client_id_round_trips_through_the_path() {
         "ключ",
         "~!@$^*()_-=[]{}|:'<>,",
     ];
-    let _open: Vec<_> = odd.iter().map(|id| cluster.connect_as(0, &Connect::new(Version::V5, id))).collect();
+    let _open: Vec<_> = odd.iter().map(|id| cluster.connect_as(0, &user_connect(Version::V5, id))).collect();
     for place in ALL {
         for id in odd {
             let answer = cluster.ask(place, id).unwrap();

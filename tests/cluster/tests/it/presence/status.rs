@@ -1,9 +1,9 @@
 //! The status query: each row of its table, on every node.
 
-use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::config::USER;
 use rollcall_test_cluster::http::{Response, basic, exchange, status_target};
-use rollcall_test_cluster::mqtt::{Connect, Version};
+use rollcall_test_cluster::mqtt::Version;
+use rollcall_test_cluster::{Cluster, mqtt::user_connect};
 
 const ALL: [usize; 3] = [0, 1, 2];
 
@@ -128,7 +128,7 @@ fn other_methods_get_405_with_allow_and_head_and_options_are_answered() {
 #[test]
 fn http_1_0_is_answered_too() {
     let cluster = Cluster::beside_others();
-    let _online = cluster.connect_as(0, &Connect::new(Version::V311, "VIN0000001"));
+    let _online = cluster.connect_as(0, &user_connect(Version::V311, "VIN0000001"));
     for place in ALL {
         let request =
             format!("GET {} HTTP/1.0\r\nAuthorization: {}\r\n\r\n", status_target("VIN0000001"), basic(USER.0, USER.1));

@@ -1,6 +1,6 @@
 //! One client id, one owner: a newer connection displaces the older one, wherever both are.
 
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, Will, kind};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -25,7 +25,7 @@ fn a_newer_connection_displaces_the_older_one_on_the_same_and_on_another_node() 
     let cluster = Cluster::beside_others();
     for version in [Version::V31, Version::V311, Version::V5] {
         for (old_place, new_place) in [(0, 0), (0, 1), (2, 0), (1, 2)] {
-            let connect = Connect::new(version, "contested");
+            let connect = user_connect(version, "contested");
             let mut old = cluster.connect_as(old_place, &connect);
             let mut new = cluster.connect_as(new_place, &connect);
             assert_displaced(&mut old, version);
@@ -46,10 +46,10 @@ fn two_hundred_takeovers_across_nodes_leave_one_owner_after_each() {
     let cluster = Cluster::beside_others();
     let version_of = |round: usize| if round.is_multiple_of(2) { Version::V5 } else { Version::V311 };
     let mut epoch = 0;
-    let mut held = cluster.connect_as(0, &Connect::new(version_of(0), "wanderer"));
+    let mut held = cluster.connect_as(0, &user_connect(version_of(0), "wanderer"));
     for round in 1..=ROUNDS {
         let place = round % 3;
-        let newer = cluster.connect_as(place, &Connect::new(version_of(round), "wanderer"));
+        let newer = cluster.connect_as(place, &user_connect(version_of(round), "wanderer"));
         let answer = cluster.ask((round + 1) % 3, "wanderer").unwrap();
         assert!(answer.online, "round {round}: {answer:?}");
         assert_eq!(answer.node.as_deref(), Some(cluster.nodes[place].name.as_str()), "round {round}");
@@ -71,7 +71,7 @@ fn of_many_connections_at_once_exactly_one_stays_and_it_is_the_owner_on_record()
         let mut connections: Vec<(usize, Option<Connection>)> = std::thread::scope(|scope| {
             let threads: Vec<_> = (0..6)
                 .map(|number| {
-                    let (to, connect) = (cluster.nodes[number % 3].addresses.mqtt, Connect::new(Version::V5, &id));
+                    let (to, connect) = (cluster.nodes[number % 3].addresses.mqtt, user_connect(Version::V5, &id));
                     scope.spawn(move || (number % 3, Connection::connect(to, &connect).ok().map(|(c, _)| c)))
                 })
                 .collect();
@@ -115,8 +115,7 @@ fn what_a_newcomer_retains_and_says_comes_behind_the_will_of_the_connection_that
     let mut watcher = cluster.connect(2, "state-watcher");
     watcher.subscribe_at("state/+", 1).unwrap();
     let connect = |device: usize| {
-        let will = Some(Will { topic: format!("state/{device}"), payload: b"offline".to_vec() });
-        Connect { will, will_retained: true, ..Connect::new(Version::V5, &format!("state-{device}")) }
+        user_connect(Version::V5, &format!("state-{device}")).will(&format!("state/{device}"), "offline", 0, true)
     };
     let mut held = Vec::new();
     for device in 0..DEVICES {
@@ -127,7 +126,7 @@ fn what_a_newcomer_retains_and_says_comes_behind_the_will_of_the_connection_that
     // All come again at once, elsewhere, and say so without waiting for CONNACK.
     for device in 0..DEVICES {
         let mut again = Connection::open(cluster.nodes[(device + 1) % 3].addresses.mqtt, Version::V5).unwrap();
-        again.send(&connect(device).encode()).unwrap();
+        again.send(&connect(device).bytes()).unwrap();
         again.begin_publish(&format!("state/{device}"), b"online", true).unwrap();
         held.push(again);
     }

@@ -2,7 +2,7 @@
 //! belong here: who watches, and which nodes die meanwhile.
 
 use super::told::client_id;
-use rollcall_test_cluster::mqtt::{Connect, Connection, Version};
+use rollcall_test_cluster::mqtt::{Connection, Version, user_connect};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
@@ -55,7 +55,7 @@ pub(crate) fn reconnect(nodes: &[SocketAddr], (first, step): (u32, u32), clients
                 (Some(open), 1) => drop(open),
                 (displaced, _) => {
                     let to = nodes[dice.below(nodes.len())];
-                    let connect = Connect::new(Version::V5, &client_id(*client));
+                    let connect = user_connect(Version::V5, &client_id(*client));
                     // A node that is dead, or has no quorum, refuses; the client's turn comes again.
                     if let Ok((open, _)) = Connection::connect(to, &connect) {
                         progress.connects.fetch_add(1, SeqCst);

@@ -3,9 +3,9 @@
 
 use super::feed::{FeedReader, Position, now};
 use super::told::Told;
-use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::deadline;
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Packet, Version};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Packet, Version};
+use rollcall_test_cluster::{config::OPERATOR, mqtt::user_connect};
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::thread::{Scope, ScopedJoinHandle};
@@ -71,8 +71,8 @@ pub(super) struct Subscribed {
 /// Connects and subscribes at QoS 1.
 pub(super) fn subscribe(place: &Place<'_>) -> Result<Subscribed, String> {
     let id = format!("listener-{}", place.node);
-    let mut connect = Connect::new(Version::V5, &id).keep_alive(0).password(OPERATOR.1);
-    connect.username = Some(OPERATOR.0.to_owned());
+    let mut connect = user_connect(Version::V5, &id).keep_alive(0).password(OPERATOR.1);
+    connect.username = Some(OPERATOR.0.into());
     let (mut connection, _) = Connection::connect(place.mqtt, &connect).map_err(|refused| format!("{refused:?}"))?;
     let mut heard = Vec::new();
     for packet in connection.subscribe_at(FILTER, 1)? {

@@ -7,10 +7,13 @@
 //!   number comes. A session whose node ended before its client was elsewhere ends with it; the next one misses nothing that
 //!   was published after its SUBACK.
 
-use rollcall_test_cluster::config::{Addresses, USER};
 use rollcall_test_cluster::http::{basic, request, status_target};
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, kind};
 use rollcall_test_cluster::{Answer, deadline};
+use rollcall_test_cluster::{
+    config::{Addresses, USER},
+    mqtt::user_connect,
+};
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -32,7 +35,7 @@ pub(super) fn attempt<T>(what: &str, step: impl FnMut() -> Result<T, String>) ->
 
 /// A clean connection.
 pub(super) fn connected(to: SocketAddr, client: &str) -> Result<Connection, String> {
-    let connect = Connect::new(Version::V5, client);
+    let connect = user_connect(Version::V5, client);
     Connection::connect(to, &connect).map(|(connection, _)| connection).map_err(|refused| format!("{refused:?}"))
 }
 
@@ -208,7 +211,7 @@ impl<'a> Load<'a> {
     }
 
     fn listen(&self, home: usize) {
-        let connect = Connect { clean: false, ..Connect::new(Version::V311, &format!("listener-{home}")) };
+        let connect = Connect { clean: false, ..user_connect(Version::V311, &format!("listener-{home}")) };
         let mut place = home;
         // By level: no number above this may come next. None: there is no session yet.
         let mut due: Option<[u64; 2]> = None;

@@ -4,10 +4,10 @@ use super::{Issuer, SECRET};
 use base64::Engine;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PublicKeyData};
-use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::http::{self, basic};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Identity, Refused, Version};
 use rollcall_test_cluster::{Cluster, Options, ports};
+use rollcall_test_cluster::{config::ADMIN, mqtt::user_connect};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -214,6 +214,6 @@ pub(super) fn connect(
     client_id: &str,
     (username, password): (Option<&str>, Option<&str>),
 ) -> Connect {
-    let (username, password) = (username.map(str::to_owned), password.map(str::to_owned));
-    Connect { username, password, ..Connect::new(version, client_id) }
+    let (username, password) = (username.map(Into::into), password.map(Into::into));
+    Connect { username, password, ..user_connect(version, client_id) }
 }

@@ -5,10 +5,10 @@
 mod authorization;
 mod client_id_path;
 mod connection;
-mod response;
+pub mod response;
 mod url;
 
-pub(crate) use authorization::basic;
-pub(crate) use client_id_path::encode_segment;
-pub(crate) use connection::{ExchangeError, HttpConnection};
-pub(crate) use url::PlainUrl;
+pub use authorization::basic;
+pub use client_id_path::encode_segment;
+pub use connection::{ExchangeError, HttpConnection};
+pub use url::PlainUrl;

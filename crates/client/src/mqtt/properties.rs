@@ -1,7 +1,6 @@
 //! Properties of MQTT 5: looked up in a list, and put into a packet in place of its own.
 
-use crate::bytes::{kind, read_variable, variable};
-use crate::client::Packet;
+use super::packet::{Packet, kind, read_variable, variable};
 
 /// Payload Format Indicator.
 pub const PAYLOAD_FORMAT: u8 = 0x01;
@@ -63,6 +62,12 @@ pub fn number(list: &[u8], wanted: u8) -> Option<u32> {
     values.first().map(|value| value.iter().fold(0, |number, byte| number << 8 | u32::from(*byte)))
 }
 
+/// A property of four bytes, such as an interval in seconds.
+#[must_use]
+pub fn interval(identifier: u8, seconds: u32) -> Vec<u8> {
+    [&[identifier][..], &seconds.to_be_bytes()].concat()
+}
+
 fn size(identifier: u8, rest: &[u8]) -> Option<usize> {
     let text = |at: usize| Some(2 + usize::from(u16::from_be_bytes([*rest.get(at)?, *rest.get(at + 1)?])));
     match identifier {
@@ -90,7 +95,7 @@ pub fn of(packet: &Packet) -> &[u8] {
 }
 
 /// Puts this list in place of the packet's own. A reason code that was left out is written as 0.
-pub(crate) fn put(packet: &mut Packet, list: &[u8]) {
+pub fn put(packet: &mut Packet, list: &[u8]) {
     let Some(place) = place(packet) else { return };
     if packet.body.len() < place {
         packet.body.resize(place, 0);
@@ -116,8 +121,7 @@ fn place(packet: &Packet) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::{ALIAS, USER, number, of, put, values};
-    use crate::bytes::{Publish, Version};
-    use crate::client::Packet;
+    use crate::mqtt::{Packet, Publish, Version};
 
     #[test]
     fn properties_are_found_behind_others_and_put_in_place_of_others() {

@@ -15,7 +15,7 @@ const BUFFER_BYTES: usize = 4 * 1024;
 
 /// Why there is no response. Whether the request was carried out is unknown, except where it was not sent.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ExchangeError {
+pub enum ExchangeError {
     /// No connection came about, so the request was not sent.
     #[error("cannot connect: {0}")]
     Connect(io::Error),
@@ -35,7 +35,7 @@ pub(crate) enum ExchangeError {
 
 impl ExchangeError {
     /// A stable name, for counting.
-    pub(crate) fn name(&self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         match self {
             ExchangeError::Connect(_) => "connect",
             ExchangeError::Broken(_) | ExchangeError::Closed => "closed",
@@ -46,7 +46,7 @@ impl ExchangeError {
 }
 
 /// A connection to a plain HTTP/1.1 server.
-pub(crate) struct HttpConnection {
+pub struct HttpConnection {
     stream: TcpStream,
     buffer: Vec<u8>,
     body: Vec<u8>,
@@ -57,7 +57,7 @@ pub(crate) struct HttpConnection {
 
 impl HttpConnection {
     /// Connects, until the deadline.
-    pub(crate) async fn open(address: SocketAddr, deadline: Instant) -> Result<HttpConnection, ExchangeError> {
+    pub async fn open(address: SocketAddr, deadline: Instant) -> Result<HttpConnection, ExchangeError> {
         let stream = timeout_at(deadline.into(), TcpStream::connect(address))
             .await
             .map_err(|_| ExchangeError::Timeout)?
@@ -73,12 +73,12 @@ impl HttpConnection {
     }
 
     /// Whether another request may be sent: not after an error, nor where the server said otherwise.
-    pub(crate) fn is_usable(&self) -> bool {
+    pub fn is_usable(&self) -> bool {
         self.usable
     }
 
     /// Sends a complete request and reads the response, until the deadline. Deadlines of one connection only grow.
-    pub(crate) async fn exchange(&mut self, request: &[u8], deadline: Instant) -> Result<Response<'_>, ExchangeError> {
+    pub async fn exchange(&mut self, request: &[u8], deadline: Instant) -> Result<Response<'_>, ExchangeError> {
         // Unusable until the response is complete, so that an error or a dropped future leaves it so.
         let was_usable = std::mem::replace(&mut self.usable, false);
         if !was_usable {
@@ -176,7 +176,7 @@ impl HttpConnection {
 #[cfg(test)]
 mod tests {
     use super::{ExchangeError, HttpConnection};
-    use crate::in_test_server::serve;
+    use crate::test_server::serve;
     use std::time::{Duration, Instant};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -1,6 +1,9 @@
 //! A device: connected, kept alive, and gone when it wants or when it is sent away.
 
-use super::packet::{CONNACK_BYTES, Connect, DISCONNECT, PINGREQ, Version, connack_code};
+use super::{
+    connect::Connect,
+    packet::{DISCONNECT, PINGREQ, Version},
+};
 use std::{
     future::Future,
     io,
@@ -20,7 +23,7 @@ const CONNACK_BYTES_MAX: usize = 16 * 1024;
 
 /// Why a device is not connected.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectError {
+pub enum ConnectError {
     /// No TCP connection.
     #[error("no TCP connection: {0}")]
     Tcp(io::Error),
@@ -44,7 +47,7 @@ pub(crate) enum ConnectError {
 impl ConnectError {
     /// Whether the same may succeed a little later: nobody answered, or the broker said that it cannot now. Of the codes that
     /// is 3 (MQTT 3.1.1), and in MQTT 5 server unavailable, server busy, quota exceeded and connection rate exceeded.
-    pub(crate) fn may_pass(&self) -> bool {
+    pub fn may_pass(&self) -> bool {
         match self {
             ConnectError::Tcp(_) | ConnectError::Closed | ConnectError::Timeout => true,
             ConnectError::Refused(code) => matches!(code, 3 | 0x88 | 0x89 | 0x97 | 0x9f),
@@ -53,7 +56,7 @@ impl ConnectError {
     }
 
     /// A stable name, for counting.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         match self {
             ConnectError::Tcp(error) => {
                 format!("tcp_{}", error.kind().to_string().replace(|c: char| !c.is_ascii_alphanumeric(), "_"))
@@ -69,20 +72,24 @@ impl ConnectError {
 
 /// A connection whose CONNACK said yes.
 #[derive(Debug)]
-pub(crate) struct MqttConnection {
+pub struct MqttConnection {
     stream: TcpStream,
     keep_alive: Duration,
 }
 
 impl MqttConnection {
     /// Connects from `source`, or from wherever the system likes, until the deadline.
-    pub(crate) async fn open(
+    pub async fn open(
         target: SocketAddr,
         source: Option<IpAddr>,
-        connect: &Connect<'_>,
+        connect: &Connect,
         deadline: Instant,
     ) -> Result<MqttConnection, ConnectError> {
-        let packet = connect.encode().ok_or(ConnectError::TooLong)?;
+        let mut fields = [&connect.id].into_iter().chain(&connect.username).chain(&connect.password);
+        if fields.any(|field| u16::try_from(field.len()).is_err()) {
+            return Err(ConnectError::TooLong);
+        }
+        let packet = connect.bytes();
         let stream = timeout_at(deadline, handshake(target, source, &packet, connect.version))
             .await
             .map_err(|_| ConnectError::Timeout)??;
@@ -91,13 +98,13 @@ impl MqttConnection {
 
     /// The connection itself, for those who speak more than this module does. It is open, and nothing was read beyond the
     /// CONNACK.
-    pub(crate) fn into_stream(self) -> TcpStream {
+    pub fn into_stream(self) -> TcpStream {
         self.stream
     }
 
     /// Holds the connection, answering nothing but sending its pings in time, until it is told to leave (then with a
     /// DISCONNECT, and the result is true) or the other side ends it (false).
-    pub(crate) async fn hold(mut self, leave: impl Future<Output = ()>) -> bool {
+    pub async fn hold(mut self, leave: impl Future<Output = ()>) -> bool {
         let stayed = self.stay(leave).await;
         if stayed {
             self.leave().await;
@@ -106,7 +113,7 @@ impl MqttConnection {
     }
 
     /// The same without the DISCONNECT: it is still connected where the result is true.
-    pub(crate) async fn stay(&mut self, until: impl Future<Output = ()>) -> bool {
+    pub async fn stay(&mut self, until: impl Future<Output = ()>) -> bool {
         let mut ignored = [0_u8; 512];
         // Three quarters of the keep-alive, so that a late ping is still in time; an hour stands for never.
         let every = match self.keep_alive {
@@ -132,13 +139,13 @@ impl MqttConnection {
     }
 
     /// Ends as a device does that lost its power or its network: with a reset (RST), and no word.
-    pub(crate) fn reset(self) -> io::Result<()> {
+    pub fn reset(self) -> io::Result<()> {
         self.stream.set_zero_linger()
     }
 
     /// DISCONNECT, then the end of the stream; waits a little for the other side's end, so that the packet is not lost
     /// to a reset.
-    pub(crate) async fn leave(mut self) {
+    pub async fn leave(mut self) {
         let farewell = async {
             self.stream.write_all(&DISCONNECT).await?;
             self.stream.shutdown().await?;
@@ -165,10 +172,10 @@ async fn handshake(
     let mut stream = socket.connect(target).await.map_err(ConnectError::Tcp)?;
     stream.write_all(packet).await.map_err(|_| ConnectError::Closed)?;
     let code = match version {
-        Version::V311 => {
-            let mut connack = [0; CONNACK_BYTES];
+        Version::V31 | Version::V311 => {
+            let mut connack = [0; 4];
             stream.read_exact(&mut connack).await.map_err(|_| ConnectError::Closed)?;
-            connack_code(connack)
+            matches!(connack, [0x20, 2, 0 | 1, _]).then_some(connack[3])
         }
         Version::V5 => connack_code_of_v5(&mut stream).await.map_err(|_| ConnectError::Closed)?,
     };
@@ -204,8 +211,8 @@ async fn connack_code_of_v5(stream: &mut TcpStream) -> io::Result<Option<u8>> {
 mod tests {
     use super::{ConnectError, MqttConnection};
     use crate::{
-        in_test_server::serve,
-        mqtt::packet::{Connect, DISCONNECT, PINGREQ, Version},
+        mqtt::{Connect, DISCONNECT, PINGREQ, Version},
+        test_server::serve,
     };
     use std::{net::IpAddr, time::Duration};
     use tokio::{
@@ -215,18 +222,12 @@ mod tests {
         time::Instant,
     };
 
-    fn connect() -> Connect<'static> {
-        Connect {
-            version: Version::V311,
-            client_id: "VIN0000001",
-            keep_alive_s: 1,
-            username: Some("user0"),
-            password: Some("secret0"),
-        }
+    fn connect() -> Connect {
+        Connect::new(Version::V311, "VIN0000001").keep_alive(1).account(Some("user0"), Some("secret0"))
     }
 
     async fn take_connect(stream: &mut TcpStream) {
-        let expected = connect().encode().unwrap();
+        let expected = connect().bytes();
         let mut packet = vec![0; expected.len()];
         stream.read_exact(&mut packet).await.unwrap();
         assert_eq!(packet, expected);
@@ -310,7 +311,7 @@ mod tests {
         let refused = MqttConnection::open(address, None, &connect(), soon()).await.unwrap_err();
         assert_eq!(refused.name(), "tcp_connection_refused");
         let id = "x".repeat(70_000);
-        let refused = MqttConnection::open(address, None, &Connect { client_id: &id, ..connect() }, soon()).await;
+        let refused = MqttConnection::open(address, None, &Connect { id: id.into(), ..connect() }, soon()).await;
         assert!(matches!(refused, Err(ConnectError::TooLong)));
     }
 
@@ -333,7 +334,7 @@ mod tests {
                 }
             })
             .await;
-            let connect = Connect { version: Version::V5, ..connect() };
+            let connect = Connect { version: Version::V5, level: 5, ..connect() };
             let opened = MqttConnection::open(server.address, None, &connect, soon()).await;
             let told = opened.as_ref().err().map(|error| (error.name(), error.may_pass()));
             assert_eq!(told, refused.map(|(name, may_pass)| (name.to_owned(), may_pass)));

@@ -2,7 +2,7 @@
 
 /// Percent-encodes all but unreserved characters (RFC 3986, 2.3). Dots are encoded where the whole segment is `.` or
 /// `..`, since clients and proxies take those for steps in a tree.
-pub(crate) fn encode_segment(id: &str) -> String {
+pub fn encode_segment(id: &str) -> String {
     let only_dots = id == "." || id == "..";
     let mut segment = String::with_capacity(id.len());
     for byte in id.bytes() {

@@ -1,25 +1,24 @@
 //! The address of a plain HTTP server.
 
-use crate::failure::Failure;
 use std::net::SocketAddr;
 
 /// `http://host[:port][/base]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PlainUrl {
+pub struct PlainUrl {
     /// Host and port as they go into the Host header.
-    pub(crate) authority: String,
+    pub authority: String,
     /// Host name, or address without brackets.
-    pub(crate) host: String,
+    pub host: String,
     /// Port.
-    pub(crate) port: u16,
+    pub port: u16,
     /// What goes before every path; no slash at its end.
-    pub(crate) base: String,
+    pub base: String,
 }
 
 impl PlainUrl {
     /// Parses a URL; only `http` is understood.
-    pub(crate) fn parse(url: &str) -> Result<PlainUrl, Failure> {
-        let wrong = |why: &str| Failure::new(format!("{url:?} is not a URL to measure: {why}"));
+    pub fn parse(url: &str) -> Result<PlainUrl, String> {
+        let wrong = |why: &str| format!("{url:?} is not a URL to measure: {why}");
         let rest = match url.split_once("://") {
             Some(("http", rest)) => rest,
             Some((scheme, _)) => return Err(wrong(&format!("only http is spoken here, not {scheme}"))),
@@ -58,12 +57,12 @@ impl PlainUrl {
     }
 
     /// The first address of the host.
-    pub(crate) async fn resolve(&self) -> Result<SocketAddr, Failure> {
+    pub async fn resolve(&self) -> Result<SocketAddr, String> {
         let named = format!("{}:{}", self.host, self.port);
         let mut found = tokio::net::lookup_host((self.host.as_str(), self.port))
             .await
-            .map_err(|error| Failure::io(format_args!("cannot resolve {named}"), &error))?;
-        found.next().ok_or_else(|| Failure::new(format!("{named} has no address")))
+            .map_err(|error| format!("cannot resolve {named}: {error}"))?;
+        found.next().ok_or_else(|| format!("{named} has no address"))
     }
 }
 
@@ -94,7 +93,7 @@ mod tests {
             ("http://[::1", "not closed"),
         ] {
             let failure = PlainUrl::parse(url).unwrap_err();
-            assert!(failure.sentences()[0].contains(why), "{url}: {failure:?}");
+            assert!(failure.contains(why), "{url}: {failure:?}");
         }
     }
 }

@@ -10,20 +10,21 @@ use tokio::{
 };
 
 /// Ends with the test, and its connections with it.
-pub(crate) struct InTestServer {
-    pub(crate) address: SocketAddr,
+pub struct InTestServer {
+    /// Where it listens.
+    pub address: SocketAddr,
     tasks: JoinSet<()>,
 }
 
 impl InTestServer {
     /// Stops listening and drops all connections.
-    pub(crate) async fn end(mut self) {
+    pub async fn end(mut self) {
         self.tasks.shutdown().await;
     }
 }
 
 /// Starts one.
-pub(crate) async fn serve<F, Connection>(handle: F) -> InTestServer
+pub async fn serve<F, Connection>(handle: F) -> InTestServer
 where
     F: Fn(TcpStream) -> Connection + Send + 'static,
     Connection: Future<Output = ()> + Send + 'static,
@@ -42,7 +43,7 @@ where
 }
 
 /// Answers each request; `answer` sees the request line and may wait.
-pub(crate) async fn http_server<F, Answer>(answer: F) -> InTestServer
+pub async fn http_server<F, Answer>(answer: F) -> InTestServer
 where
     F: Fn(String) -> Answer + Clone + Send + Sync + 'static,
     Answer: Future<Output = String> + Send,
@@ -69,6 +70,6 @@ where
 }
 
 /// A whole response.
-pub(crate) fn response(status: &str, body: &str) -> String {
+pub fn response(status: &str, body: &str) -> String {
     format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
 }

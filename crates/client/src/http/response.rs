@@ -3,29 +3,29 @@
 
 /// A complete response; borrows the connection's buffers.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Response<'a> {
+pub struct Response<'a> {
     /// Status code.
-    pub(crate) status: u16,
+    pub status: u16,
     /// Status line and header lines.
-    pub(crate) head: &'a [u8],
+    pub head: &'a [u8],
     /// Decoded body.
-    pub(crate) body: &'a [u8],
+    pub body: &'a [u8],
 }
 
 impl Response<'_> {
     /// The value of the first header of this name, trimmed; `None` where it is absent or not text.
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    pub fn header(&self, name: &str) -> Option<&str> {
         header(self.head, name.as_bytes()).and_then(|value| std::str::from_utf8(value).ok())
     }
 }
 
 /// The response is not HTTP/1.x as a client can read it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Malformed;
+pub struct Malformed;
 
 /// How the body's end is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BodyEnd {
+pub enum BodyEnd {
     /// So many bytes behind the head.
     Length(usize),
     /// In chunks.
@@ -36,19 +36,19 @@ pub(crate) enum BodyEnd {
 
 /// What the head says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub struct Head {
     /// Status code.
-    pub(crate) status: u16,
+    pub status: u16,
     /// Length of the head with its empty line, in bytes.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     /// How the body ends.
-    pub(crate) body: BodyEnd,
+    pub body: BodyEnd,
     /// Whether another request may follow on this connection.
-    pub(crate) keep_alive: bool,
+    pub keep_alive: bool,
 }
 
 /// Parses the head once it is complete. `searched` bytes are known to hold no end.
-pub(crate) fn parse_head(bytes: &[u8], searched: usize) -> Result<Option<Head>, Malformed> {
+pub fn parse_head(bytes: &[u8], searched: usize) -> Result<Option<Head>, Malformed> {
     let from = searched.saturating_sub(3);
     let Some(end) = bytes.get(from..).and_then(|tail| find(tail, b"\r\n\r\n")).map(|at| from + at + 4) else {
         return Ok(None);
@@ -84,7 +84,7 @@ pub(crate) fn parse_head(bytes: &[u8], searched: usize) -> Result<Option<Head>, 
 }
 
 /// Decodes a chunked body into `body` once it is complete; returns its encoded length. Trailers are skipped.
-pub(crate) fn decode_chunks(bytes: &[u8], body: &mut Vec<u8>) -> Result<Option<usize>, Malformed> {
+pub fn decode_chunks(bytes: &[u8], body: &mut Vec<u8>) -> Result<Option<usize>, Malformed> {
     body.clear();
     let mut at = 0;
     loop {

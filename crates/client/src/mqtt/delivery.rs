@@ -1,0 +1,107 @@
+//! A message as a subscriber gets it, and the acknowledgements that it asks for.
+
+use super::{
+    packet::{Packet, Version, acknowledge, kind},
+    publish::Publish,
+};
+
+/// A PUBLISH as it came.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Delivered {
+    /// Topic name.
+    pub topic: String,
+    /// Payload.
+    pub payload: Vec<u8>,
+    /// QoS.
+    pub qos: u8,
+    /// DUP.
+    pub dup: bool,
+    /// RETAIN.
+    pub retain: bool,
+    /// Packet identifier, with QoS 1 and 2.
+    pub packet_id: Option<u16>,
+}
+
+impl Packet {
+    /// A PUBLISH of any QoS.
+    #[must_use]
+    pub fn delivered(&self, version: Version) -> Option<Delivered> {
+        if self.kind() != kind::PUBLISH {
+            return None;
+        }
+        let Publish { dup, qos, retain, topic, id, payload, .. } = Publish::read(version, self.first, &self.body)?;
+        Some(Delivered {
+            topic: String::from_utf8(topic).ok()?,
+            payload,
+            qos,
+            dup,
+            retain,
+            packet_id: (qos > 0).then_some(id),
+        })
+    }
+
+    /// Topic and payload of a PUBLISH.
+    #[must_use]
+    pub fn publish(&self, version: Version) -> Option<(String, Vec<u8>)> {
+        self.delivered(version).map(|message| (message.topic, message.payload))
+    }
+
+    /// The packet identifier of an acknowledgement, and its reason code, 0 where none is said.
+    #[must_use]
+    pub fn acknowledgement(&self) -> Option<(u16, u8)> {
+        if !(kind::PUBACK..=kind::PUBCOMP).contains(&self.kind()) {
+            return None;
+        }
+        let id = u16::from_be_bytes([*self.body.first()?, *self.body.get(1)?]);
+        Some((id, self.body.get(2).copied().unwrap_or(0)))
+    }
+
+    /// The packet that the other side of the handshake owes for this one (MQTT 5.0, 4.3).
+    #[must_use]
+    pub fn answer(&self, version: Version) -> Option<Vec<u8>> {
+        let (first, id) = match self.kind() {
+            kind::PUBLISH => match self.delivered(version)? {
+                Delivered { qos: 1, packet_id, .. } => (0x40, packet_id?),
+                Delivered { packet_id, .. } => (0x50, packet_id?),
+            },
+            kind::PUBREC if self.acknowledgement()?.1 < 0x80 => (0x62, self.acknowledgement()?.0),
+            kind::PUBREL => (0x70, self.acknowledgement()?.0),
+            _ => return None,
+        };
+        Some(acknowledge(first, id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(bytes: &[u8]) -> Packet {
+        Packet { first: bytes[0], body: bytes[2..].to_vec() }
+    }
+
+    #[test]
+    fn a_message_of_any_qos_is_read_back_and_answered_as_the_standard_says() {
+        for version in [Version::V311, Version::V5] {
+            for (qos, first) in [(0, None), (1, Some(0x40)), (2, Some(0x50))] {
+                let sent =
+                    read(&Publish { retain: qos == 1, ..Publish::new("a/b", "hello").at(qos, 513) }.bytes(version));
+                let delivered = sent.delivered(version).unwrap();
+                assert_eq!((delivered.topic.as_str(), delivered.payload.as_slice()), ("a/b", &b"hello"[..]));
+                assert_eq!((delivered.qos, delivered.dup, delivered.retain), (qos, false, qos == 1));
+                assert_eq!(delivered.packet_id, (qos > 0).then_some(513));
+                assert_eq!(sent.answer(version), first.map(|first| vec![first, 2, 2, 1]));
+            }
+        }
+    }
+
+    #[test]
+    fn the_handshake_of_qos_2_goes_on_unless_it_is_refused() {
+        let pubrec = read(&[0x50, 2, 2, 1]);
+        assert_eq!((pubrec.acknowledgement(), pubrec.answer(Version::V5)), (Some((513, 0)), Some(vec![0x62, 2, 2, 1])));
+        let refused = read(&[0x50, 3, 2, 1, 0x97]);
+        assert_eq!((refused.acknowledgement(), refused.answer(Version::V5)), (Some((513, 0x97)), None));
+        assert_eq!(read(&[0x62, 2, 2, 1]).answer(Version::V311), Some(vec![0x70, 2, 2, 1]));
+        assert_eq!(read(&[0x70, 2, 2, 1]).answer(Version::V311), None);
+    }
+}
