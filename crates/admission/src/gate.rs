@@ -3,16 +3,18 @@
 use crate::{
     access::BLOCK_RULE,
     accounts::{UserSource, contract_role},
-    api_token,
-    basic::Credentials,
     chain::Link,
     config::AdmissionConfig,
+    credentials::{
+        api_token,
+        basic::Credentials,
+        secret_proof,
+        verification::Verification,
+        verified_cache::{CacheKey, Remembered, Verified, VerifiedCache},
+    },
     failure_limit::FailureLimit,
     metrics::AdmissionMetrics,
     rate::{Rate, Share},
-    secret_proof,
-    verification::Verification,
-    verified_cache::{CacheKey, Remembered, Verified, VerifiedCache},
 };
 use async_trait::async_trait;
 use rollcall_contracts::{

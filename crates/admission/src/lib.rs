@@ -11,27 +11,22 @@
 
 mod access;
 mod accounts;
-mod api_token;
-mod basic;
 mod chain;
 mod config;
+mod credentials;
 mod failure_limit;
 mod gate;
 mod last_second;
 mod metrics;
-mod password;
 mod rate;
 mod scram;
-mod secret_proof;
-mod verification;
-mod verified_cache;
 
 pub use accounts::UserSource;
-pub use api_token::{TOKEN_PREFIX, issue_token};
 pub use chain::Link;
 pub use config::{AdmissionConfig, ClientIdBinding};
+pub use credentials::api_token::{TOKEN_PREFIX, issue_token};
+pub use credentials::password::{HASH_LANES, HASH_MEMORY_KIB, HASH_PASSES, HashError, hash_password};
+pub use credentials::secret_proof::prove_secret;
 pub use gate::Admission;
-pub use password::{HASH_LANES, HASH_MEMORY_KIB, HASH_PASSES, HashError, hash_password};
 pub use rate::Share;
 pub use scram::{ScramSha256, derive_scram_keys};
-pub use secret_proof::prove_secret;

@@ -38,38 +38,38 @@ macro_rules! files {
 
 /// Path, content type, text. The page itself is at `/`, see [`answer`].
 const FILES: &[(&str, &str, &str)] = files![
-    "index.html" HTML,
     "icon.svg" SVG,
-    "colours.css" CSS,
-    "frame.css" CSS,
-    "parts.css" CSS,
-    "views.css" CSS,
-    "theme.js" SCRIPT,
+    "index.html" HTML,
     "main.js" SCRIPT,
-    "api.js" SCRIPT,
-    "credential.js" SCRIPT,
-    "sign_in.js" SCRIPT,
     "router.js" SCRIPT,
-    "keys.js" SCRIPT,
-    "element.js" SCRIPT,
-    "patch.js" SCRIPT,
-    "text.js" SCRIPT,
-    "notice.js" SCRIPT,
-    "polling.js" SCRIPT,
-    "event_stream.js" SCRIPT,
-    "cluster_state.js" SCRIPT,
-    "cluster_view.js" SCRIPT,
-    "node_card.js" SCRIPT,
-    "rates.js" SCRIPT,
-    "plot.js" SCRIPT,
-    "presence.js" SCRIPT,
-    "look_up_view.js" SCRIPT,
-    "history.js" SCRIPT,
-    "clients_view.js" SCRIPT,
-    "kick.js" SCRIPT,
-    "access_view.js" SCRIPT,
-    "explain.js" SCRIPT,
-    "quota_view.js" SCRIPT,
+    "theme.js" SCRIPT,
+    "api/api.js" SCRIPT,
+    "api/cluster_state.js" SCRIPT,
+    "api/credential.js" SCRIPT,
+    "api/event_stream.js" SCRIPT,
+    "api/polling.js" SCRIPT,
+    "api/presence.js" SCRIPT,
+    "api/rates.js" SCRIPT,
+    "styles/colours.css" CSS,
+    "styles/frame.css" CSS,
+    "styles/parts.css" CSS,
+    "styles/views.css" CSS,
+    "ui/element.js" SCRIPT,
+    "ui/keys.js" SCRIPT,
+    "ui/notice.js" SCRIPT,
+    "ui/patch.js" SCRIPT,
+    "ui/plot.js" SCRIPT,
+    "ui/text.js" SCRIPT,
+    "views/access_view.js" SCRIPT,
+    "views/clients_view.js" SCRIPT,
+    "views/cluster_view.js" SCRIPT,
+    "views/explain.js" SCRIPT,
+    "views/history.js" SCRIPT,
+    "views/kick.js" SCRIPT,
+    "views/look_up_view.js" SCRIPT,
+    "views/node_card.js" SCRIPT,
+    "views/quota_view.js" SCRIPT,
+    "views/sign_in.js" SCRIPT,
 ];
 
 struct Served {
@@ -147,16 +147,23 @@ fn tag(text: &str) -> HeaderValue {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use std::{collections::BTreeSet, fs, path::Path};
+    use std::{collections::BTreeSet, fs, path::PathBuf};
 
     /// Longest module of the page, in lines.
     const MODULE_LINES_MAX: usize = 300;
 
+    fn on_disk(path: &str) -> PathBuf {
+        format!("{}/src{path}", env!("CARGO_MANIFEST_DIR")).into()
+    }
+
+    fn files_under(path: &str) -> Vec<String> {
+        let Ok(entries) = fs::read_dir(on_disk(path)) else { return vec![path.to_owned()] };
+        entries.flat_map(|entry| files_under(&format!("{path}/{}", entry.unwrap().file_name().display()))).collect()
+    }
+
     #[test]
     fn each_file_of_the_folder_is_served_and_no_other() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console");
-        let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        let there: BTreeSet<String> = names.map(|name| format!("/console/{name}")).collect();
+        let there = BTreeSet::from_iter(files_under("/console"));
         let served: BTreeSet<String> = FILES.iter().map(|(path, ..)| (*path).to_owned()).collect();
         assert_eq!(there, served);
     }
@@ -166,10 +173,10 @@ mod tests {
         for (path, _, text) in FILES.iter().filter(|(_, kind, _)| *kind == SCRIPT) {
             assert!(text.starts_with("// "), "{path} does not say what it is for");
             assert!(text.lines().count() <= MODULE_LINES_MAX, "{path} holds more than one thing");
-            let imports = text.lines().filter_map(|line| line.split_once(" from \"./"));
+            let imports = text.lines().filter_map(|line| line.split_once(" from \"."));
             for (_, rest) in imports {
-                let wanted = format!("/console/{}", rest.split('"').next().unwrap());
-                assert!(FILES.iter().any(|(path, ..)| *path == wanted), "{path} imports {wanted}");
+                let wanted = format!(".{}", rest.split('"').next().unwrap());
+                assert!(on_disk(path).with_file_name(&wanted).is_file(), "{path} imports {wanted}");
             }
         }
     }

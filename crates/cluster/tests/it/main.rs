@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod access;
-mod certificates;
 mod clock;
 mod encoding;
 mod exhaustive;
@@ -12,12 +11,8 @@ mod leases;
 mod liveness;
 mod notation;
 mod planner;
-mod policies;
-mod policy_cost;
-mod policy_sources;
 mod rebalance;
 mod restoring;
 mod stored;
 mod stored_v2;
-mod topics;
 mod transcripts;

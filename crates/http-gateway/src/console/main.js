@@ -1,16 +1,16 @@
 // Where the page begins: somebody signs in, then the views are shown and the figures of this node are collected.
 
-import { show as access } from "./access_view.js";
-import { show as clients } from "./clients_view.js";
-import { show as cluster } from "./cluster_view.js";
-import { credential, forget } from "./credential.js";
-import { byId } from "./element.js";
-import { keys } from "./keys.js";
-import { show as lookUp } from "./look_up_view.js";
-import { show as quota } from "./quota_view.js";
-import { collect } from "./rates.js";
+import { show as access } from "./views/access_view.js";
+import { show as clients } from "./views/clients_view.js";
+import { show as cluster } from "./views/cluster_view.js";
+import { credential, forget } from "./api/credential.js";
+import { byId } from "./ui/element.js";
+import { keys } from "./ui/keys.js";
+import { show as lookUp } from "./views/look_up_view.js";
+import { show as quota } from "./views/quota_view.js";
+import { collect } from "./api/rates.js";
 import { route } from "./router.js";
-import { signIn } from "./sign_in.js";
+import { signIn } from "./views/sign_in.js";
 
 const VIEWS = {
   cluster: { title: "Cluster", show: cluster },

@@ -1,6 +1,6 @@
 // Which view is shown: `#/clients?prefix=VIN` is the view `clients` with its parameters, `#/look-up/VIN` one of a client.
 
-import { byId, h } from "./element.js";
+import { byId, h } from "./ui/element.js";
 
 /** @typedef {ReturnType<typeof place>} Place */
 /** @typedef {{ title: string, show: (root: HTMLElement, place: Place, signal: AbortSignal) => void }} View */

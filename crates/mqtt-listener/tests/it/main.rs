@@ -4,7 +4,6 @@
 mod authenticating;
 mod closing;
 mod connecting;
-mod crowd;
 #[allow(dead_code, unused_imports)] // shared with the tests of the broker, which use more of it
 #[path = "../../../broker/tests/it/fakes/mod.rs"]
 mod fakes;
@@ -12,12 +11,10 @@ mod leaving;
 mod limits;
 mod malformed;
 mod messages;
-mod proxied;
 mod qualities;
 mod raw;
 mod reasons;
 mod resuming;
-mod secure;
 mod timing;
-mod web_socket;
+mod transport;
 mod world;

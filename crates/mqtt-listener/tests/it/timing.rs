@@ -2,7 +2,7 @@
 
 use crate::{
     raw::{PINGREQ, PINGRESP, Raw, packet, publish_v3, publish_v5, subscribe_v3, subscribe_v5, text, v5, v311},
-    web_socket::Web,
+    transport::web_socket::Web,
     world::{World, until},
 };
 use rollcall_session::Limits;

@@ -4,8 +4,8 @@
 //! `[]` in a path stands for any place in a list of tables. Not here: relations between keys (`validate.rs`).
 
 use super::{
-    listeners::OFF,
     nearest::{nearest, suggestion},
+    sections::listeners::OFF,
 };
 use std::net::SocketAddr;
 use toml::Value;

@@ -8,10 +8,6 @@
 //!
 //! Not here: how a value is used, command-line options, log set-up.
 
-mod auth;
-mod authenticators;
-mod broker;
-mod cluster;
 mod environment;
 mod error;
 mod file;
@@ -19,31 +15,30 @@ mod file;
 #[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
 mod fuzz;
 mod keys;
-mod listeners;
 mod nearest;
 mod secret;
+pub(crate) mod sections;
 mod show;
-mod telemetry;
 mod validate;
 mod validate_auth;
 
 #[cfg(test)]
 mod tests;
 
-pub use auth::{AuthConfig, BindClientId, BootstrapPolicy, BootstrapUser, PolicyAction, PolicyEffect};
-pub use authenticators::{
+pub use error::ConfigError;
+pub use keys::{KEYS, Key, Kind};
+pub use rollcall_quota::{Limits, Preset};
+pub use secret::{Secret, SecretPair, SecretUrl, read_secret};
+pub use sections::auth::{AuthConfig, BindClientId, BootstrapPolicy, BootstrapUser, PolicyAction, PolicyEffect};
+pub use sections::authenticators::{
     Authenticator, HttpAuthConfig, HttpBodyFormat, HttpMethod, HttpWhenDown, JwksConfig, JwtAlgorithm, JwtConfig,
     TokenFrom, UsernameFrom, X509Config, X509Devices,
 };
-pub use broker::{BrokerConfig, SharedStrategy};
-pub use cluster::{ClusterConfig, MeshTls};
-pub use error::ConfigError;
-pub use keys::{KEYS, Key, Kind};
-pub use listeners::{ListenerTls, ListenersConfig};
-pub use rollcall_quota::{Limits, Preset};
-pub use secret::{Secret, SecretPair, SecretUrl, read_secret};
+pub use sections::broker::{BrokerConfig, SharedStrategy};
+pub use sections::cluster::{ClusterConfig, MeshTls};
+pub use sections::listeners::{ListenerTls, ListenersConfig};
+pub use sections::telemetry::{LogFormat, TelemetryConfig};
 pub use show::Entry;
-pub use telemetry::{LogFormat, TelemetryConfig};
 
 use serde::{Deserialize, Serialize};
 use std::{

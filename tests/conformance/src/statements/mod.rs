@@ -1,25 +1,10 @@
 //! The table of statements. Each module holds the tests of one part of the standards and the rows of both.
 
-mod alias;
 mod answers;
-mod authentication;
-mod connect;
-mod connect_fields;
-mod disconnect;
-mod exactly_once;
-mod expiry;
-mod flow;
+pub(crate) mod connection;
 mod malformed;
-mod publish;
-mod quality;
-mod retain;
-mod session;
-mod shared;
-mod subscribe;
-mod topics;
+pub(crate) mod messages;
 mod unseen;
-mod websocket;
-mod will;
 
 use crate::numbers::digits;
 use crate::statement::Statement;
@@ -29,24 +14,24 @@ use crate::statement::Statement;
 pub fn all() -> Vec<Statement> {
     let mut all: Vec<Statement> = [
         malformed::ROWS,
-        connect::ROWS,
-        connect_fields::ROWS,
-        authentication::ROWS,
+        connection::connect::ROWS,
+        connection::connect_fields::ROWS,
+        connection::authentication::ROWS,
         answers::ROWS,
-        alias::ROWS,
-        expiry::ROWS,
-        exactly_once::ROWS,
-        flow::ROWS,
-        shared::ROWS,
-        websocket::ROWS,
-        will::ROWS,
-        session::ROWS,
-        publish::ROWS,
-        retain::ROWS,
-        quality::ROWS,
-        subscribe::ROWS,
-        disconnect::ROWS,
-        topics::ROWS,
+        messages::alias::ROWS,
+        messages::expiry::ROWS,
+        messages::exactly_once::ROWS,
+        messages::flow::ROWS,
+        messages::shared::ROWS,
+        connection::websocket::ROWS,
+        connection::will::ROWS,
+        connection::session::ROWS,
+        messages::publish::ROWS,
+        messages::retain::ROWS,
+        messages::quality::ROWS,
+        messages::subscribe::ROWS,
+        connection::disconnect::ROWS,
+        messages::topics::ROWS,
         unseen::ROWS,
     ]
     .concat();

@@ -1,0 +1,8 @@
+//! How each kind of credential is read and verified.
+
+pub(crate) mod api_token;
+pub(crate) mod basic;
+pub(crate) mod password;
+pub(crate) mod secret_proof;
+pub(crate) mod verification;
+pub(crate) mod verified_cache;

@@ -1,0 +1,8 @@
+//! The sections of the file, with their defaults.
+
+pub(crate) mod auth;
+pub(crate) mod authenticators;
+pub(crate) mod broker;
+pub(crate) mod cluster;
+pub(crate) mod listeners;
+pub(crate) mod telemetry;
