@@ -159,7 +159,7 @@ impl World {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
-    /// Promise 10, `quota_is_never_exceeded`.
+    /// The invariant `quota_is_never_exceeded`.
     #[test]
     fn what_all_nodes_use_is_never_more_than_the_limit(steps in vec(step(), 1..200)) {
         let mut world = World::new(4);
