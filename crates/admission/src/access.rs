@@ -8,17 +8,17 @@ use rollcall_contracts::{Account, AccountOrigin, Asked};
 pub(crate) const BLOCK_RULE: &str = "block_rule";
 
 impl Admission {
-    /// The verdict, whose rule decides, and its name. The rules may be gone afterwards, hence `told`.
+    /// Passes the verdict, its source and the rule's name to a callback, since the rules may be replaced afterwards.
     pub(crate) fn judged<R>(
         &self,
         account: &Account,
         asked: &Asked<'_>,
-        told: impl FnOnce(bool, &'static str, Option<&str>) -> R,
+        with_verdict: impl FnOnce(bool, &'static str, Option<&str>) -> R,
     ) -> R {
         if self.config.conformance {
             // Policies do not apply there; that only the broker publishes under `$events/` and `$SYS/` is none.
             let allowed = asked.action != Action::Pub || !is_reserved(asked.resource);
-            return told(allowed, "conformance_profile", None);
+            return with_verdict(allowed, "conformance_profile", None);
         }
         if asked.action == Action::Connect {
             let blocks = self.users.blocks();
@@ -26,11 +26,11 @@ impl Admission {
                 let source = asked.source.to_canonical();
                 let blocking = blocks.blocking(asked.client_id, &account.username, source, self.users.now());
                 if let Some(rule) = blocking {
-                    return told(false, BLOCK_RULE, Some(rule));
+                    return with_verdict(false, BLOCK_RULE, Some(rule));
                 }
             }
             if !self.is_bound(account, asked.client_id) {
-                return told(false, "client_id_binding", None);
+                return with_verdict(false, "client_id_binding", None);
             }
         }
         let request = Request {
@@ -48,7 +48,7 @@ impl Admission {
         };
         let policies = self.users.policies();
         let decision = self.decide(&policies, request, account);
-        told(decision.allowed, decision.by.name(), decision.rule)
+        with_verdict(decision.allowed, decision.by.name(), decision.rule)
     }
 
     fn decide<'p>(

@@ -305,8 +305,8 @@ impl rollcall_contracts::Admission for Admission {
     }
 
     fn explain(&self, account: &Account, asked: &Asked<'_>) -> Explanation {
-        let told = |allowed, by, rule: Option<&str>| Explanation { allowed, by, rule: rule.map(str::to_owned) };
-        self.judged(account, asked, told)
+        let explanation = |allowed, by, rule: Option<&str>| Explanation { allowed, by, rule: rule.map(str::to_owned) };
+        self.judged(account, asked, explanation)
     }
 
     fn is_known(&self, account: &Account) -> bool {

@@ -54,7 +54,7 @@ enum State {
     Closed,
 }
 
-/// One that tells what is left in it.
+/// A limiter that reports its remaining capacity.
 type Limiter = RateLimiter<NotKeyed, InMemoryState, DefaultClock, StateInformationMiddleware>;
 
 struct Bucket {

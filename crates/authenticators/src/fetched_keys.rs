@@ -1,5 +1,5 @@
 //! A key set that is fetched by URL, again and again. The last good one stays in force when a fetch fails; before the
-//! first nobody can be verified, and clients are told to come back.
+//! first nobody can be verified, and clients are asked to retry.
 
 use crate::{
     OutboundTls, SetupError, VerifyingKeys,

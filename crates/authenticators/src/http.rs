@@ -60,7 +60,7 @@ pub enum BodyFormat {
 /// What holds while the service cannot say.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WhenDown {
-    /// Clients are told to come back.
+    /// Clients are asked to retry.
     Refuse,
     /// The next authenticator is asked.
     Ignore,
@@ -322,7 +322,7 @@ async fn answered(response: Response, presented: &Presented<'_>) -> Result<Verdi
     })
 }
 
-/// The service was told the user name, and vouches for it.
+/// The service received the user name, and vouches for it.
 fn accepted(presented: &Presented<'_>, superuser: bool) -> Verdict {
     let account = Account::new(presented.username.unwrap_or_default(), Role::Client);
     Verdict::Accepted(Arc::new(Account { superuser, ..account }))

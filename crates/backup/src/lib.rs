@@ -10,7 +10,7 @@
 //!
 //! Numbers are little-endian. A checksum is XXH3 of 128 bits over the checksum of the block before (the first: over what
 //! comes before the first block), kind, length and body: a block that is cut, changed, missing or of another file
-//! does not fit. It tells accidents, not forgery. States are what snapshots of their groups hold, with a version of their
+//! does not fit. It detects corruption, not forgery. States are what snapshots of their groups hold, with a version of their
 //! own; what is in them is not known here.
 //!
 //! What does not belong here: reading and writing files, and what is done with the parts.

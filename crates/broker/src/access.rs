@@ -1,7 +1,7 @@
 //! Users, policies or block rules have changed: what of it concerns the connections and sessions of this node.
 //!
 //! A connection that may no longer be is closed; a subscription that may no longer be is taken away, and its session is
-//! told by nothing but its silence, since no version of MQTT has a packet for it. What is in a session's queue already was
+//! not notified, since no version of MQTT has a packet for it. What is in a session's queue already was
 //! allowed when it came. What does not belong here: who may what (`admission`).
 
 use crate::{Broker, Connection, client_session::SessionIdentity};

@@ -174,7 +174,7 @@ impl Broker {
     pub(crate) async fn end_session_here(&self, client_id: &ClientId, up_to: Epoch) -> Result<bool, ControlError> {
         let session: Option<Arc<ClientSession>> = self.held_or_kept(client_id).await.map_err(|_| NOT_NOW)?;
         let Some(session) = session.filter(|session| session.epoch() <= up_to) else { return Ok(false) };
-        // Its claim was ended in the log already; the feed may not have told so yet.
+        // Its claim was ended in the log already; the feed may not have delivered that yet.
         let connection = self.registry.connection_of(client_id).filter(|connection| connection.epoch <= up_to);
         if let Some(connection) = connection {
             connection.order(Order::Kick);
@@ -183,7 +183,7 @@ impl Broker {
         Ok(true)
     }
 
-    /// Waits until the client is told as offline, or holds a later claim: its node has hung up then, or its lease is over.
+    /// Waits until the client is reported offline, or holds a later claim: its node has hung up then, or its lease is over.
     async fn has_gone(&self, client_id: &ClientId, kicked: Option<Epoch>) -> Result<(), ControlError> {
         let gone = async {
             loop {

@@ -63,7 +63,7 @@ struct Inner {
     /// Number of the connection that holds it.
     holder: Option<u64>,
     served: Served,
-    /// The last claim of its client that goes on with it, as far as the feed has told.
+    /// The last claim of its client that goes on with it, as far as the feed was read.
     claimed: Epoch,
     /// It was given to the node with this claim, which has not confirmed it yet.
     given: Option<Given>,
@@ -166,7 +166,7 @@ impl ClientSession {
         inner.claimed_expiry_s = terms.session_expiry_s;
         inner.session.attach(terms);
         inner.holder = Some(holder);
-        // A later claim may have been told already.
+        // A later claim may have been delivered already.
         (inner.served, inner.claimed, inner.given) = (served, inner.claimed.max(served.epoch), None);
         inner.kept_until = None;
         inner.waker = None;
@@ -232,7 +232,7 @@ impl ClientSession {
     }
 
     /// A live message: behind what is retained, if that is on its way. Where the node's memory is full, only in the place of
-    /// others. Tells whether the session is pressed now, if that is waited for.
+    /// others. Returns whether the session is pressed now, if that is waited for.
     pub(crate) fn deliver(
         &self,
         delivery: Delivery,

@@ -5,7 +5,7 @@ use rollcall_routing::Strategy;
 /// Settings of the broker. 0 switches a limit off where the field says so.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokerConfig {
-    /// What this node is called, as events tell it.
+    /// This node's name in events.
     pub node_name: String,
     /// Messages waiting for one client; beyond it QoS 0 messages are dropped first, then what is new, and counted.
     pub client_queue_messages: usize,

@@ -88,7 +88,7 @@ pub(crate) enum DropReason {
     RetainedLimit,
     /// A message of a shared subscription that no member could take.
     NoMember,
-    /// An event of a session: too many wait to be told.
+    /// The queue of session events is full.
     EventsFull,
 }
 
@@ -116,7 +116,7 @@ pub(crate) struct Metrics {
     retained_limit: Counter,
     no_member: Counter,
     events_full: Counter,
-    /// What `$SYS` tells; handles of metrics cannot be read.
+    /// Totals for `$SYS`, since metric handles cannot be read.
     pub(crate) totals: Totals,
 }
 

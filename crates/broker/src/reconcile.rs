@@ -43,10 +43,10 @@ impl Broker {
 
     /// Compares the claims of the serving incarnation, as this node's replicas or their leaders know them, with the
     /// sockets. To be called every second or so. Sessions whose time is over are swept too, and who
-    /// missed events is told.
+    /// missed events is notified.
     pub fn reconcile(&self, claims: impl IntoIterator<Item = (ClientId, Epoch)>) -> Reconciled {
         self.sweep_sessions();
-        self.tell_missed();
+        self.notify_missed();
         let now = self.lease.now();
         let mut claimed = BTreeSet::new();
         let mut lone_claims = Vec::new();

@@ -37,7 +37,7 @@ impl ClusterClock {
     }
 
     /// An entry of this time was applied. Times that this clock has already passed change nothing: entries arrive
-    /// late, so that the one that came with the least delay tells the time best.
+    /// late, so that the one that came with the least delay gives the best estimate.
     pub fn applied(&mut self, time: ClusterTime, now: BootTime) {
         let ahead = self.applied.is_some_and(|anchor| anchor.at(now) >= time);
         if time > ClusterTime(0) && !ahead {

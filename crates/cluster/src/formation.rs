@@ -9,7 +9,7 @@ use rollcall_types::{NodeId, NodeName, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a node tells about itself before it knows any cluster, and a member about its cluster.
+/// What a node reports about itself before it knows any cluster, and a member about its cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Hello {
     /// The node's name.
@@ -34,7 +34,7 @@ pub struct Hello {
     pub formed: Option<FormedCluster>,
 }
 
-/// A cluster that exists, as its members tell newcomers ([`crate::ClusterState::formed`]).
+/// A cluster that exists, as its members describe it to newcomers ([`crate::ClusterState::formed`]).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FormedCluster {
     /// 32 hexadecimal digits.

@@ -44,7 +44,7 @@ pub enum Objection {
 
 impl Introduction {
     /// What a member objects whose state this is. `heard_ms` says how long ago, at most, the leader heard of the incarnation;
-    /// `None` where nobody tells. `acknowledged` has the last entry of each log that the node is known to have had.
+    /// `None` if unknown. `acknowledged` has the last entry of each log that the node is known to have had.
     #[must_use]
     pub fn objection(
         &self,

@@ -49,7 +49,7 @@ pub enum LivenessChange {
         /// Its process.
         process: Process,
     },
-    /// The cluster takes over the backup of this one: nodes of it that come back are told.
+    /// The cluster takes over the backup of this one: nodes of it that come back are notified.
     Succeed {
         /// The cluster that is no more.
         cluster_id: String,
@@ -76,7 +76,7 @@ pub struct Registration {
 pub struct Process {
     /// Drawn at its start.
     pub number: u64,
-    /// Tells its machine, since that was switched on, and its lock file from all others. Who holds the lock there knows that
+    /// Identifies its machine, boot and lock file. Who holds the lock there knows that
     /// the process before it has ended; a copy of the directory lies in another place.
     pub place: u64,
     /// How often the program was started in its directory: an older copy of it counts less.
@@ -93,10 +93,10 @@ pub struct Silence {
 }
 
 impl Process {
-    /// A process with its random number, in a place that this text tells from all others.
+    /// A process with its random number, in a place that this text identifies.
     #[must_use]
     pub fn new(number: u64, place: &str, starts: u64) -> Self {
-        // 0 says that nobody told.
+        // 0 is reserved for "not reported".
         Process { number: number.max(1), place: xxhash_rust::xxh3::xxh3_64(place.as_bytes()), starts }
     }
 }
@@ -115,7 +115,7 @@ pub struct Liveness {
     /// `None`: the lease that the cluster was founded with.
     lease: Option<ChangedLease>,
     silences: BTreeMap<NodeId, (Incarnation, Silence)>,
-    /// Of the last incarnation of each node that told.
+    /// Of the last incarnation of each node that reported one.
     processes: BTreeMap<NodeId, Process>,
     /// The cluster whose backup this one has taken over.
     predecessor: Option<String>,
@@ -183,7 +183,7 @@ impl ClusterState {
         known.filter(|(incarnation, _)| *incarnation == owner.incarnation).map(|(_, s)| *s).unwrap_or_default()
     }
 
-    /// The process that the node's last incarnation is or was, if it has told.
+    /// The process that the node's last incarnation is or was, if it has reported it.
     #[must_use]
     pub fn last_process(&self, node: NodeId) -> Option<Process> {
         self.liveness.processes.get(&node).copied()
@@ -195,7 +195,7 @@ impl ClusterState {
         self.liveness.predecessor.as_deref()
     }
 
-    /// The process that the incarnation is, if it is alive and has told.
+    /// The process that the incarnation is, if it is alive and has reported it.
     #[must_use]
     pub fn process_of(&self, owner: Owner) -> Option<Process> {
         self.liveness.processes.get(&owner.node).copied().filter(|_| self.is_alive(owner))

@@ -54,7 +54,7 @@ pub struct Member {
     pub name: NodeName,
     /// The directory that registered last, or, before any registration, the one it joined with.
     pub directory: DirectoryId,
-    /// As told by the last registration.
+    /// As reported by the last registration.
     pub addresses: NodeAddresses,
     /// When it became a member.
     pub joined_at: ClusterTime,

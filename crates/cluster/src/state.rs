@@ -267,7 +267,7 @@ impl ClusterState {
         self.facts.as_ref()
     }
 
-    /// What a hello of a member tells newcomers; `None` before the cluster is formed.
+    /// What a member's hello announces to newcomers; `None` before the cluster is formed.
     #[must_use]
     pub fn formed(&self) -> Option<FormedCluster> {
         let facts = self.facts.as_ref()?;

@@ -41,7 +41,7 @@ pub struct PartitionView {
     pub lags: Vec<Option<u64>>,
 }
 
-/// Why a member was not told to leave, or to serve nobody.
+/// Why a request to remove or drain a member failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LeaveError {
     /// There is no such member.
@@ -50,7 +50,7 @@ pub enum LeaveError {
     /// The cluster refuses; do not retry.
     #[error("{0}")]
     Refused(String),
-    /// No quorum answered; whether it was told is unknown. Retrying is harmless.
+    /// No quorum answered; whether the request took effect is unknown. Retrying is harmless.
     #[error("the cluster group did not answer in time")]
     Unavailable,
 }

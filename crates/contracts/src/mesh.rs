@@ -46,7 +46,7 @@ pub trait PeerLinks: Send + Sync + 'static {
     /// Asks a peer and waits for the answer until the deadline.
     ///
     /// # Errors
-    /// See [`CallError`]; it tells whether the call was handled.
+    /// See [`CallError`]; it says whether the call was handled.
     async fn call(
         &self,
         to: NodeId,

@@ -154,7 +154,7 @@ pub struct LimitView {
     pub name: &'static str,
     /// 0 where there is none.
     pub limit: u32,
-    /// The nodes that the leader has heard of, by id, as its last answer told it. Of a rate without a limit nothing is
+    /// The nodes that the leader has heard of, by id, as its last answer reported it. Of a rate without a limit nothing is
     /// counted.
     pub parts: Vec<QuotaPart>,
 }

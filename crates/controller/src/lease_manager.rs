@@ -144,7 +144,7 @@ impl LeaseManager {
         for said in &request.silent {
             let since = BootTime(now.0.saturating_sub(said.silent_ms.into()));
             let silent = Silent { incarnation: Incarnation(said.incarnation), number: said.number, since };
-            leading.table.told(NodeId(said.node), silent);
+            leading.table.record_silence(NodeId(said.node), silent);
         }
         let reception = match leading.table.heartbeat(received, &applied.state) {
             Reception::Silent(_) if Mutant::SilentAcknowledged.is_on() => Reception::Acknowledged(self.configured),
@@ -154,7 +154,7 @@ impl LeaseManager {
             Ok(terms) => leading.table.unheard(now, terms, &groups.living().signs()),
             Err(_) => Vec::new(),
         };
-        let told = HeartbeatReply {
+        let base_reply = HeartbeatReply {
             lease_ms: applied.state.granted_lease_ms(),
             unheard: unheard.into_iter().map(|(owner, ms)| silent_node(owner, 0, ms)).collect(),
             ..HeartbeatReply::default()
@@ -162,10 +162,10 @@ impl LeaseManager {
         drop(applied);
         let answered = match reception {
             Reception::Silent(number) => return Handled::Silent(number),
-            Reception::Refused => told,
+            Reception::Refused => base_reply,
             Reception::Retired => {
                 let sentence = format!("{owner} is over; the node must register anew");
-                HeartbeatReply { answer: Some(heartbeat_reply::Answer::Retired(sentence)), ..told }
+                HeartbeatReply { answer: Some(heartbeat_reply::Answer::Retired(sentence)), ..base_reply }
             }
             Reception::Acknowledged(_) => {
                 self.replication.cluster().member_reads(owner, request.reads);
@@ -178,9 +178,9 @@ impl LeaseManager {
                         rates,
                         level_grants,
                         read_by_all: read_by_all.into(),
-                        ..told
+                        ..base_reply
                     },
-                    None => told,
+                    None => base_reply,
                 }
             }
         };
@@ -350,7 +350,6 @@ fn reply(answer: heartbeat_reply::Answer) -> HeartbeatReply {
     HeartbeatReply { answer: Some(answer), ..HeartbeatReply::default() }
 }
 
-/// A silence as nodes tell of it.
 pub(crate) fn silent_node(Owner { node, incarnation }: Owner, number: u64, silent_ms: u32) -> SilentNode {
     SilentNode { node: node.0, incarnation: incarnation.0, number, silent_ms }
 }

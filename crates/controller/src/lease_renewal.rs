@@ -204,7 +204,7 @@ async fn ask_leader(
             let owner = Owner { node: NodeId(said.node), incarnation: Incarnation(said.incarnation) };
             (owner, said.silent_ms)
         });
-        groups.living().told(unheard, terms);
+        groups.living().record_report(unheard, terms);
     } else if matches!(reply.answer, Some(heartbeat_reply::Answer::Acknowledged(_))) {
         groups.living().unknown();
     }
@@ -235,7 +235,7 @@ pub async fn stay_informed(groups: &Groups, leases: &LeaseManager, configured: L
             () = stop.cancelled() => return,
             () = tokio::time::sleep(every) => {}
         }
-        if groups.living().told_ago_ms().is_none_or(|ago| ago < terms.silent_after_ms()) {
+        if groups.living().report_age_ms().is_none_or(|ago| ago < terms.silent_after_ms()) {
             continue;
         }
         // Of no incarnation: nothing is renewed by it.
@@ -258,13 +258,13 @@ fn granted(reply: HeartbeatReply) -> QuotaGranted {
     let mut granted = QuotaGranted::default();
     let messages = reply.grant.map(|grant| (Some(grant.per_second), grant.parts)).unwrap_or_default();
     let packets = reply.rates.into_iter().map(|rate| ((rate.limit > 0).then_some(rate.per_second), rate.parts));
-    let told = std::iter::once(messages).chain(packets);
-    for ((rate, parts), (per_second, told)) in granted.rates.iter_mut().zip(&mut granted.parts).zip(told) {
-        (*rate, *parts) = (per_second, shown(told));
+    let received = std::iter::once(messages).chain(packets);
+    for ((rate, parts), (per_second, received)) in granted.rates.iter_mut().zip(&mut granted.parts).zip(received) {
+        (*rate, *parts) = (per_second, shown(received));
     }
     let levels = granted.at_a_time.iter_mut().zip(&mut granted.level_parts);
-    for ((level, parts), told) in levels.zip(reply.level_grants) {
-        (*level, *parts) = ((told.limit > 0).then_some(told.at_most), shown(told.parts));
+    for ((level, parts), received) in levels.zip(reply.level_grants) {
+        (*level, *parts) = ((received.limit > 0).then_some(received.at_most), shown(received.parts));
     }
     granted
 }

@@ -4,7 +4,7 @@
 //! [`NodeLeaseGate`] is what every packet to a client asks; [`renew_lease`] renews it; [`LeaseManager`] answers
 //! heartbeats and retires incarnations while this node leads the cluster group, and keeps leadership spread. What does
 //! not belong here: the arithmetic of leases (`cluster`), fences of partitions (`raft`), and what a node does when its
-//! lease is over (`node`).
+//! lease is over (`serving`).
 
 #![forbid(unsafe_code)]
 

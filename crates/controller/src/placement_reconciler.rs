@@ -82,7 +82,7 @@ impl PlacementReconciler {
         }
         let extra: BTreeSet<NodeId> = handle.members().difference(&target).copied().collect();
         if !extra.is_empty() {
-            return told(handle, "let learners go", handle.remove_learners(&extra)).await;
+            return await_change(handle, "let learners go", handle.remove_learners(&extra)).await;
         }
         if moving && handle.configuration_is_committed() {
             let change = ClusterChange::ConfirmPlacement { partition, replicas: target.into_iter().collect() };
@@ -114,7 +114,7 @@ impl PlacementReconciler {
         }
         let members = handle.members();
         for node in target.difference(&members) {
-            told(handle, "add a learner", handle.add_learner(*node)).await;
+            await_change(handle, "add a learner", handle.add_learner(*node)).await;
         }
         let votes = |node: &NodeId| present.iter().flatten().any(|voter| voter == node);
         let caught_up = |node: &NodeId| votes(node) || handle.lag_of(*node).is_some_and(|lag| lag <= LAG_MAX);
@@ -131,7 +131,7 @@ impl PlacementReconciler {
                 }
             }
         }
-        told(handle, "change the voters", handle.set_voters(target, former_stay_learners)).await;
+        await_change(handle, "change the voters", handle.set_voters(target, former_stay_learners)).await;
         false
     }
 
@@ -151,7 +151,7 @@ impl PlacementReconciler {
         self.warn_of_size(staying.len());
         let members = handle.members();
         for node in staying.iter().filter(|node| !members.contains(node)) {
-            told(handle, "add a learner", handle.add_learner(*node)).await;
+            await_change(handle, "add a learner", handle.add_learner(*node)).await;
         }
         let mut present: Vec<NodeId> = handle.voter_sets().into_iter().flatten().collect();
         // Where there are too many, this leader stays, and those that are reached.
@@ -174,7 +174,7 @@ impl PlacementReconciler {
         let knows = |node: &NodeId| !groups.mesh().is_reached(*node) || handle.lag_of(*node) == Some(0);
         let gone: BTreeSet<NodeId> = members.difference(&all).copied().filter(knows).collect();
         if !gone.is_empty() {
-            told(handle, "let members go", handle.remove_learners(&gone)).await;
+            await_change(handle, "let members go", handle.remove_learners(&gone)).await;
         }
     }
 
@@ -229,8 +229,8 @@ fn next_change(state: &ClusterState, voters: &BTreeSet<NodeId>) -> Option<Cluste
     Some(ClusterChange::SetPlacement { partition, replicas })
 }
 
-/// Waits for a change, within the bound, and tells when it did not come about.
-async fn told(handle: &GroupHandle, what: &str, change: impl Future<Output = Result<(), String>>) {
+/// Waits for a change with a timeout, and logs a failure.
+async fn await_change(handle: &GroupHandle, what: &str, change: impl Future<Output = Result<(), String>>) {
     match tokio::time::timeout(CHANGE_WITHIN, change).await {
         Ok(Ok(())) => tracing::info!(group = %handle.id(), what, "the group's members changed"),
         Ok(Err(error)) => tracing::info!(group = %handle.id(), what, %error, "not yet"),

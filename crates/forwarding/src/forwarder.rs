@@ -1,6 +1,6 @@
 //! Messages and routes to the other nodes, on the ordered stream of each pair.
 //!
-//! A message goes to the nodes that told a route for it, and to those that have not told yet. There is a stream to each
+//! A message goes to the nodes that announced a route for it, and to those that have not announced yet. There is a stream to each
 //! node that serves, or may soon: what waits for one that is fenced concerns nobody any more. What comes from the others
 //! is `receiver.rs`, what the items look like `stream_items.rs`.
 
@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 /// How often the other nodes compare what they know of this node's routes.
 pub const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
-/// Hands publishes of this node's clients to the other nodes that want them, and tells those what is wanted here.
+/// Forwards this node's publishes to the nodes that want them, and announces its routes to them.
 pub struct Forwarder {
     streams: OutgoingStreams,
     routes: Arc<Routes>,
@@ -39,42 +39,40 @@ pub struct Forwarder {
     me: NodeId,
 }
 
-/// What is told and what was told. Where both are locked, `own` comes first.
+/// Local and remote routes. Where both are locked, `own` comes first.
 #[derive(Default)]
 pub struct Routes {
     own: Mutex<LocalRoutes>,
-    told: RwLock<RemoteRoutes>,
-    /// Grows whenever a peer has told something new.
+    remote: RwLock<RemoteRoutes>,
+    /// Grows whenever a peer has announced something new.
     view: AtomicU64,
 }
 
 impl Routes {
     fn new(strategy: Strategy) -> Self {
-        Routes { told: RwLock::new(RemoteRoutes::new(strategy)), ..Routes::default() }
+        Routes { remote: RwLock::new(RemoteRoutes::new(strategy)), ..Routes::default() }
     }
 
     fn view(&self) -> u64 {
         self.view.load(Ordering::SeqCst)
     }
 
-    /// A peer tells a change of its routes.
     pub(crate) fn change(&self, from: NodeId, change: RouteChange) -> Taken {
-        self.news(|told| told.change(from, change))
+        self.news(|remote| remote.change(from, change))
     }
 
-    /// A peer tells a part of all its routes.
     pub(crate) fn part(&self, from: NodeId, part: RoutesPart) -> Taken {
-        self.news(|told| told.part(from, part))
+        self.news(|remote| remote.part(from, part))
     }
 
     /// A peer compares.
     pub(crate) fn digest(&self, from: NodeId, digest: RoutesDigest) -> Taken {
-        self.told.write().digest(from, digest)
+        self.remote.write().digest(from, digest)
     }
 
-    fn news(&self, tell: impl FnOnce(&mut RemoteRoutes) -> Taken) -> Taken {
-        let mut told = self.told.write();
-        let taken = tell(&mut told);
+    fn news(&self, update: impl FnOnce(&mut RemoteRoutes) -> Taken) -> Taken {
+        let mut remote = self.remote.write();
+        let taken = update(&mut remote);
         self.view.fetch_add(1, Ordering::SeqCst);
         taken
     }
@@ -90,11 +88,11 @@ impl Forwarder {
     /// Members of shared groups are chosen by this strategy.
     pub fn new(me: NodeId, mesh: Arc<Mesh>, strategy: Strategy) -> Self {
         let routes = Arc::new(Routes::new(strategy));
-        routes.told.write().identify(me);
+        routes.remote.write().identify(me);
         Forwarder { streams: OutgoingStreams::new(mesh, routes.clone()), routes, begun: watch::Sender::default(), me }
     }
 
-    /// For what peers tell.
+    /// The routes, for handling peers' announcements.
     pub fn routes(&self) -> Arc<Routes> {
         self.routes.clone()
     }
@@ -109,12 +107,12 @@ impl Forwarder {
             .map(|(node, standing)| (*node, standing.last))
             .collect();
         // What a stream opens with names the incarnations, and what is confirmed needs the stream: in this order.
-        let untold = self.routes.own.lock().set_live(me, &live);
+        let need_snapshot = self.routes.own.lock().set_live(me, &live);
         let open = streams.peers();
         streams.set_peers(&live.into_keys().collect());
-        self.routes.told.write().set_members(me, members);
+        self.routes.remote.write().set_members(me, members);
         let own = self.routes.own.lock();
-        for node in untold.into_iter().filter(|node| open.contains(node)) {
+        for node in need_snapshot.into_iter().filter(|node| open.contains(node)) {
             for part in own.whole(node) {
                 // Where there is no room, the next change shows a gap, and the stream begins anew.
                 let _ = streams.try_send_untold(node, part);
@@ -148,12 +146,12 @@ impl Forwarder {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(every) => self.tell(|own| Some(own.digest())),
+                () = tokio::time::sleep(every) => self.announce_change(|own| Some(own.digest())),
             }
         }
     }
 
-    /// A subscription more that the others are not told of: what a fault would have to do.
+    /// Adds a subscription without announcing it, to simulate a fault.
     #[cfg(test)]
     pub(crate) fn route_added_unheard(&self, filter: &str) {
         assert!(self.routes.own.lock().add(filter).is_some());
@@ -180,7 +178,7 @@ impl Forwarder {
         (mut peers, mut sent): (Vec<(NodeId, NodeDelivery)>, Vec<Option<Sent>>),
     ) -> PendingAcks {
         if self.has_news(view) {
-            let wanting = self.routes.told.read().wanting(&message.topic);
+            let wanting = self.routes.remote.read().wanting(&message.topic);
             for node in wanting {
                 if !peers.iter().any(|(peer, part)| *peer == node && part.plain) {
                     let part = NodeDelivery { id, ..NodeDelivery::plain() };
@@ -192,12 +190,12 @@ impl Forwarder {
         charge(peers, sent)
     }
 
-    /// A peer has told something new since then.
+    /// A peer has announced something new since then.
     fn has_news(&self, view: Option<u64>) -> bool {
         view.is_some_and(|view| view != self.routes.view())
     }
 
-    fn tell(&self, change: impl FnOnce(&mut LocalRoutes) -> Option<Bytes>) {
+    fn announce_change(&self, change: impl FnOnce(&mut LocalRoutes) -> Option<Bytes>) {
         // Queued under the lock, so that changes leave in the order of their numbers.
         let mut own = self.routes.own.lock();
         if let Some(item) = change(&mut own) {
@@ -210,16 +208,16 @@ impl Forwarder {
 
 impl RouteBoard for Forwarder {
     fn route_added(&self, filter: &str) {
-        self.tell(|own| own.add(filter));
+        self.announce_change(|own| own.add(filter));
     }
 
     fn route_removed(&self, filter: &str) {
-        self.tell(|own| own.remove(filter));
+        self.announce_change(|own| own.remove(filter));
     }
 
     fn members(&self, group: &str, count: u32, away: bool) {
-        self.tell(|own| {
-            self.routes.told.write().set_own(group, count, away);
+        self.announce_change(|own| {
+            self.routes.remote.write().set_own(group, count, away);
             own.set_members(group, count, away)
         });
     }
@@ -256,16 +254,16 @@ impl PeerPublisher for Forwarder {
     fn spread(&self, topic: &str, client_hash: u64) -> FanOut {
         // Looked at first: what comes between is looked at again.
         let view = Some(self.routes.view());
-        FanOut { view, ..self.routes.told.read().spread(topic, client_hash) }
+        FanOut { view, ..self.routes.remote.read().spread(topic, client_hash) }
     }
 
     fn spread_about(&self, topic: &str, about: &ClientId) -> FanOut {
         let view = Some(self.routes.view());
-        FanOut { view, ..self.routes.told.read().spread_about(topic, about, self.me) }
+        FanOut { view, ..self.routes.remote.read().spread_about(topic, about, self.me) }
     }
 
     fn choose_again(&self, unserved: &Unserved) -> Option<Home> {
-        self.routes.told.read().choose_again(unserved)
+        self.routes.remote.read().choose_again(unserved)
     }
 
     fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>) {

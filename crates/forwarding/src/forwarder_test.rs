@@ -1,4 +1,4 @@
-//! Publishers of several nodes over loopback: what they tell each other, and which messages cross.
+//! Publishers of several nodes over loopback: what they announce, and which messages cross.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -161,7 +161,7 @@ fn connected(count: u64) -> Vec<Node> {
     nodes
 }
 
-/// So many nodes that have told each other their routes.
+/// A cluster whose nodes have exchanged their routes.
 async fn cluster(count: u64) -> Vec<Node> {
     let nodes = connected(count);
     let members: Vec<_> = nodes.iter().map(|node| (node.id, 1)).collect();
@@ -200,7 +200,7 @@ async fn one_that_comes_to_want_a_message_while_it_is_queued_gets_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_not_told_its_routes_gets_everything() {
+async fn who_has_not_announced_its_routes_gets_everything() {
     let nodes = connected(2);
     let members: Vec<_> = nodes.iter().map(|node| (node.id, 1)).collect();
     nodes.iter().for_each(|node| node.knows(&members));
@@ -213,13 +213,13 @@ async fn who_has_not_told_its_routes_gets_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_incarnation_of_either_side_is_told_anew() {
+async fn a_new_incarnation_of_either_side_receives_the_routes_again() {
     let nodes = cluster(2).await;
     let [a, b] = &nodes[..] else { panic!("two") };
     a.announces("a").await;
     for (first, second) in [(2, 1), (2, 2)] {
         let members = [(a.id, first), (b.id, second)];
-        // Before it is told anew, it gets everything; it does not confirm anything before it knows of the other.
+        // Before routes are announced again, it gets everything; it does not confirm anything before it knows of the other.
         a.knows(&members);
         b.knows(&members);
         until(|| b.receivers("b").is_empty()).await;

@@ -1,4 +1,4 @@
-//! This node's routes as it tells them: numbered changes, all of them in parts, and a digest that waits for its turn.
+//! This node's routes as it announces them: numbered changes, all of them in parts, and a digest that waits for its turn.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -12,7 +12,7 @@ const ROUTES_PER_PART: usize = 1024;
 /// Bytes of filters after which a part is closed.
 const PART_BYTES: usize = 256 * 1024;
 
-/// What this node tells. Whoever changes it queues what follows before the next one does.
+/// The routes this node announces. Each change must be queued before the next is made.
 #[derive(Default)]
 pub(crate) struct LocalRoutes {
     routes: OwnRoutes,
@@ -22,7 +22,7 @@ pub(crate) struct LocalRoutes {
 }
 
 impl LocalRoutes {
-    /// The nodes that serve, and this node's incarnation. Those that must be told all routes anew: all others, when this
+    /// The nodes that serve, and this node's incarnation. Those that must be sent all routes anew: all others, when this
     /// node begins an incarnation; otherwise those that began one.
     pub(crate) fn set_live(&mut self, me: Incarnation, live: &BTreeMap<NodeId, Incarnation>) -> Vec<NodeId> {
         let begins = me > self.incarnation;
@@ -34,17 +34,17 @@ impl LocalRoutes {
         live.iter().filter(|(node, now)| begins || before.get(node) != Some(now)).map(|(node, _)| *node).collect()
     }
 
-    /// One subscription more; what to tell, if anything.
+    /// Adds a subscription; returns the change to announce, if any.
     pub(crate) fn add(&mut self, filter: &str) -> Option<Bytes> {
         self.routes.add(filter).map(change)
     }
 
-    /// One subscription less; what to tell, if anything.
+    /// Removes a subscription; returns the change to announce, if any.
     pub(crate) fn remove(&mut self, filter: &str) -> Option<Bytes> {
         self.routes.remove(filter).map(change)
     }
 
-    /// The members of a shared group; what to tell, if anything.
+    /// Sets the members of a shared group; returns the change to announce, if any.
     pub(crate) fn set_members(&mut self, group: &str, count: u32, away: bool) -> Option<Bytes> {
         self.routes.set_members(group, count, away).map(change)
     }
@@ -62,7 +62,7 @@ impl LocalRoutes {
         for route in snapshot.routes {
             bytes += route.filter.len();
             if let Some(part) = parts.last_mut() {
-                part.push(told(route));
+                part.push(encode_route(route));
                 if part.len() >= ROUTES_PER_PART || bytes >= PART_BYTES {
                     parts.push(Vec::new());
                     bytes = 0;
@@ -86,8 +86,8 @@ impl LocalRoutes {
 
     /// All routes in short.
     pub(crate) fn digest(&self) -> Bytes {
-        let told = self.routes.digest();
-        let (incarnation, sequence, digest) = (told.incarnation.0, told.sequence, told.digest);
+        let summary = self.routes.digest();
+        let (incarnation, sequence, digest) = (summary.incarnation.0, summary.sequence, summary.digest);
         item(Item::RoutesDigest(RoutesDigest { incarnation, sequence, digest }))
     }
 }
@@ -96,11 +96,11 @@ fn change(change: rollcall_routing::RouteChange) -> Bytes {
     item(Item::RouteChange(RouteChange {
         incarnation: change.incarnation.0,
         sequence: change.sequence,
-        route: Some(told(change.route)),
+        route: Some(encode_route(change.route)),
     }))
 }
 
-fn told(route: rollcall_routing::Route) -> Route {
+fn encode_route(route: rollcall_routing::Route) -> Route {
     let rollcall_routing::Route { filter, count, away } = route;
     Route { filter, count, away }
 }

@@ -1,7 +1,7 @@
-//! The other nodes' routes as they told them, and which nodes a message goes to.
+//! The other nodes' routes as they announced them, and which nodes a message goes to.
 //!
-//! A node confirms what it is told only once messages can follow it: not before it knows that the other one serves. A
-//! node that begins a new incarnation forgets what it was told as the earlier one: while it was counted out, nobody
+//! A node confirms what it receives only once messages can follow it: not before it knows that the other one serves. A
+//! node that begins a new incarnation forgets what it received as the earlier one: while it was counted out, nobody
 //! waited for it.
 
 use rollcall_contracts::{FanOut, NodeDelivery, Unserved};
@@ -11,7 +11,7 @@ use rollcall_routing::{Affinity, Draw, PeerRoutes, RouteDigest, RouteSnapshot, S
 use rollcall_types::{ClientId, Home, Incarnation, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Routes that a node is told by one other; one that has more gets every message.
+/// Most routes accepted from one peer; a peer with more gets every message.
 const ROUTES_OF_PEER_MAX: usize = 4_000_000;
 
 /// A member as this node knows it.
@@ -23,7 +23,6 @@ pub struct Standing {
     pub alive: bool,
 }
 
-/// What the others told.
 #[derive(Default)]
 pub(crate) struct RemoteRoutes {
     routes: PeerRoutes,
@@ -31,8 +30,8 @@ pub(crate) struct RemoteRoutes {
     strategy: Strategy,
     members: BTreeMap<NodeId, Standing>,
     me: Incarnation,
-    /// As which incarnation this node was told.
-    told_as: BTreeMap<NodeId, Incarnation>,
+    /// This node's incarnation when it received each peer's routes.
+    received_as: BTreeMap<NodeId, Incarnation>,
     parts: BTreeMap<NodeId, Parts>,
 }
 
@@ -43,7 +42,7 @@ struct Parts {
     routes: Vec<rollcall_routing::Route>,
 }
 
-/// Whether something told counts.
+/// Whether an announcement applies.
 enum Counts {
     Yes,
     /// It is of an incarnation that is not known here yet.
@@ -52,7 +51,6 @@ enum Counts {
 }
 
 impl RemoteRoutes {
-    /// Nothing was told yet.
     pub(crate) fn new(strategy: Strategy) -> Self {
         RemoteRoutes { strategy, ..RemoteRoutes::default() }
     }
@@ -73,10 +71,10 @@ impl RemoteRoutes {
         }
         self.members.clone_from(members);
         self.parts.retain(|node, _| members.contains_key(node));
-        self.told_as.retain(|node, _| members.contains_key(node));
+        self.received_as.retain(|node, _| members.contains_key(node));
         self.me = self.me.max(me);
-        for (node, told_as) in &self.told_as {
-            if *told_as < self.me {
+        for (node, received_as) in &self.received_as {
+            if *received_as < self.me {
                 self.routes.unlearn(*node);
             }
         }
@@ -88,7 +86,7 @@ impl RemoteRoutes {
     }
 
     /// Who gets a message: nodes with plain subscribers, and one node of each shared group that has members elsewhere. Who
-    /// has not told its routes gets everything, but for the groups that others were chosen for.
+    /// has not announced its routes gets everything, but for the groups that others were chosen for.
     pub(crate) fn spread(&self, topic: &str, client_hash: u64) -> FanOut {
         self.spread_by(topic, client_hash, |group| self.choose(group, client_hash, &BTreeSet::new()))
     }
@@ -143,7 +141,6 @@ impl RemoteRoutes {
         self.routes.choose(group, self.strategy, Draw { random, client_hash }, tried)
     }
 
-    /// A peer tells a change.
     pub(crate) fn change(&mut self, from: NodeId, change: RouteChange) -> Taken {
         let Some(route) = change.route else { return Taken::Yes };
         let incarnation = Incarnation(change.incarnation);
@@ -151,20 +148,19 @@ impl RemoteRoutes {
         self.taken(from, incarnation, |routes| routes.apply(from, &change))
     }
 
-    /// A peer tells a part of all its routes.
-    pub(crate) fn part(&mut self, from: NodeId, told: RoutesPart) -> Taken {
+    pub(crate) fn part(&mut self, from: NodeId, received: RoutesPart) -> Taken {
         let parts = self.parts.entry(from).or_default();
-        if told.part == 0 {
+        if received.part == 0 {
             *parts = Parts::default();
         }
-        let fits = told.part == parts.next && parts.routes.len() + told.routes.len() <= ROUTES_OF_PEER_MAX;
+        let fits = received.part == parts.next && parts.routes.len() + received.routes.len() <= ROUTES_OF_PEER_MAX;
         if !fits {
             // Not known, so it gets everything.
             self.parts.remove(&from);
             return Taken::Yes;
         }
-        let incarnation = Incarnation(told.incarnation);
-        if told.last {
+        let incarnation = Incarnation(received.incarnation);
+        if received.last {
             match self.counts(from, incarnation) {
                 Counts::Yes => {}
                 Counts::NotYet => return Taken::StartOver,
@@ -176,37 +172,37 @@ impl RemoteRoutes {
         }
         let Some(parts) = self.parts.get_mut(&from) else { return Taken::Yes };
         parts.next += 1;
-        parts.routes.extend(told.routes.into_iter().map(route_of));
-        if !told.last {
+        parts.routes.extend(received.routes.into_iter().map(route_of));
+        if !received.last {
             return Taken::Yes;
         }
         let routes = self.parts.remove(&from).map(|parts| parts.routes).unwrap_or_default();
-        let receiver = Incarnation(told.receiver);
-        // Of a time when nobody waited for this node: the sender tells anew as soon as it knows of this incarnation.
+        let receiver = Incarnation(received.receiver);
+        // Of a time when nobody waited for this node: the sender announces again as soon as it knows of this incarnation.
         if receiver < self.me {
             return Taken::Yes;
         }
-        let snapshot = RouteSnapshot { incarnation, sequence: told.sequence, routes };
+        let snapshot = RouteSnapshot { incarnation, sequence: received.sequence, routes };
         if self.routes.install(from, &snapshot) == Told::Known {
-            self.told_as.insert(from, receiver);
+            self.received_as.insert(from, receiver);
         }
         Taken::Yes
     }
 
     /// A peer compares, and waits for this before it answers its clients.
-    pub(crate) fn digest(&mut self, from: NodeId, told: RoutesDigest) -> Taken {
-        let incarnation = Incarnation(told.incarnation);
-        let told = RouteDigest { incarnation, sequence: told.sequence, digest: told.digest };
-        self.taken(from, incarnation, |routes| routes.compare(from, told))
+    pub(crate) fn digest(&mut self, from: NodeId, received: RoutesDigest) -> Taken {
+        let incarnation = Incarnation(received.incarnation);
+        let received = RouteDigest { incarnation, sequence: received.sequence, digest: received.digest };
+        self.taken(from, incarnation, |routes| routes.compare(from, received))
     }
 
-    fn taken(&mut self, from: NodeId, of: Incarnation, tell: impl FnOnce(&mut PeerRoutes) -> Told) -> Taken {
+    fn taken(&mut self, from: NodeId, of: Incarnation, update: impl FnOnce(&mut PeerRoutes) -> Told) -> Taken {
         match self.counts(from, of) {
             Counts::Yes => {}
             Counts::NotYet => return Taken::StartOver,
             Counts::Over => return Taken::Yes,
         }
-        match tell(&mut self.routes) {
+        match update(&mut self.routes) {
             Told::Known | Told::Over => Taken::Yes,
             // One whose routes are not known gets everything, which covers any change.
             Told::Missing if !self.routes.knows(from, Incarnation(0)) => Taken::Yes,
@@ -239,13 +235,13 @@ mod tests {
     const THIRD: NodeId = NodeId(4);
 
     fn with(me: u64, last: u64) -> RemoteRoutes {
-        let mut told = RemoteRoutes::default();
-        set(&mut told, me, last, true);
-        told
+        let mut remote = RemoteRoutes::default();
+        set(&mut remote, me, last, true);
+        remote
     }
 
-    fn set(told: &mut RemoteRoutes, me: u64, last: u64, alive: bool) {
-        told.set_members(Incarnation(me), &BTreeMap::from([(PEER, Standing { last: Incarnation(last), alive })]));
+    fn set(remote: &mut RemoteRoutes, me: u64, last: u64, alive: bool) {
+        remote.set_members(Incarnation(me), &BTreeMap::from([(PEER, Standing { last: Incarnation(last), alive })]));
     }
 
     fn all(incarnation: u64, receiver: u64, filters: &[&str]) -> RoutesPart {
@@ -258,93 +254,93 @@ mod tests {
         RouteChange { incarnation, sequence, route: Some(Route { filter: filter.to_owned(), count, away: false }) }
     }
 
-    fn wants(told: &RemoteRoutes, topic: &str) -> bool {
-        told.spread(topic, 0).peers.iter().any(|(node, _)| *node == PEER)
+    fn wants(remote: &RemoteRoutes, topic: &str) -> bool {
+        remote.spread(topic, 0).peers.iter().any(|(node, _)| *node == PEER)
     }
 
     #[test]
-    fn who_has_told_gets_what_it_wants_and_who_has_not_gets_everything() {
-        let mut told = with(1, 1);
-        assert!(wants(&told, "x"), "nothing is known");
-        assert_eq!(told.part(PEER, all(1, 1, &["a/+", "$share/g/s"])), Taken::Yes);
-        assert!(!wants(&told, "x") && wants(&told, "a/1") && wants(&told, "s"));
-        assert_eq!(told.change(PEER, change(1, 1, "x", 1)), Taken::Yes);
-        assert_eq!(told.change(PEER, change(1, 2, "$share/g/s", 0)), Taken::Yes);
-        assert!(wants(&told, "x") && !wants(&told, "s"));
+    fn who_has_announced_gets_what_it_wants_and_who_has_not_gets_everything() {
+        let mut remote = with(1, 1);
+        assert!(wants(&remote, "x"), "nothing is known");
+        assert_eq!(remote.part(PEER, all(1, 1, &["a/+", "$share/g/s"])), Taken::Yes);
+        assert!(!wants(&remote, "x") && wants(&remote, "a/1") && wants(&remote, "s"));
+        assert_eq!(remote.change(PEER, change(1, 1, "x", 1)), Taken::Yes);
+        assert_eq!(remote.change(PEER, change(1, 2, "$share/g/s", 0)), Taken::Yes);
+        assert!(wants(&remote, "x") && !wants(&remote, "s"));
     }
 
     #[test]
     fn a_gap_or_another_digest_asks_for_all_routes() {
-        let mut told = with(1, 1);
-        assert_eq!(told.part(PEER, all(1, 1, &[])), Taken::Yes);
-        assert_eq!(told.change(PEER, change(1, 2, "x", 1)), Taken::StartOver);
+        let mut remote = with(1, 1);
+        assert_eq!(remote.part(PEER, all(1, 1, &[])), Taken::Yes);
+        assert_eq!(remote.change(PEER, change(1, 2, "x", 1)), Taken::StartOver);
         let other = RoutesDigest { incarnation: 1, sequence: 0, digest: 7 };
-        assert_eq!(told.digest(PEER, other), Taken::StartOver);
-        assert_eq!(told.digest(PEER, RoutesDigest { digest: 0, ..other }), Taken::Yes);
+        assert_eq!(remote.digest(PEER, other), Taken::StartOver);
+        assert_eq!(remote.digest(PEER, RoutesDigest { digest: 0, ..other }), Taken::Yes);
     }
 
     #[test]
     fn nothing_is_confirmed_before_messages_can_follow_it() {
-        let mut told = with(1, 1);
-        assert_eq!(told.change(PEER, change(2, 1, "x", 1)), Taken::StartOver, "it is not known to serve");
-        assert_eq!(told.part(PEER, all(2, 1, &["x"])), Taken::StartOver);
-        assert_eq!(told.change(NodeId(9), change(1, 1, "x", 1)), Taken::StartOver);
-        set(&mut told, 1, 2, true);
-        assert_eq!(told.part(PEER, all(2, 1, &["x"])), Taken::Yes);
-        assert!(wants(&told, "x") && !wants(&told, "y"));
-        set(&mut told, 1, 2, false);
-        assert!(!wants(&told, "x"));
-        assert_eq!(told.change(PEER, change(2, 1, "y", 1)), Taken::Yes, "it is over");
-        assert!(!wants(&told, "y"));
+        let mut remote = with(1, 1);
+        assert_eq!(remote.change(PEER, change(2, 1, "x", 1)), Taken::StartOver, "it is not known to serve");
+        assert_eq!(remote.part(PEER, all(2, 1, &["x"])), Taken::StartOver);
+        assert_eq!(remote.change(NodeId(9), change(1, 1, "x", 1)), Taken::StartOver);
+        set(&mut remote, 1, 2, true);
+        assert_eq!(remote.part(PEER, all(2, 1, &["x"])), Taken::Yes);
+        assert!(wants(&remote, "x") && !wants(&remote, "y"));
+        set(&mut remote, 1, 2, false);
+        assert!(!wants(&remote, "x"));
+        assert_eq!(remote.change(PEER, change(2, 1, "y", 1)), Taken::Yes, "it is over");
+        assert!(!wants(&remote, "y"));
     }
 
     #[test]
-    fn what_was_told_to_an_earlier_incarnation_is_forgotten() {
-        let mut told = with(1, 1);
-        assert_eq!(told.part(PEER, all(1, 1, &["a"])), Taken::Yes);
-        set(&mut told, 2, 1, true);
-        assert!(wants(&told, "x"), "changes may have been missed");
-        assert_eq!(told.part(PEER, all(1, 1, &["a"])), Taken::Yes);
-        assert!(wants(&told, "x"), "still of the earlier time");
-        assert_eq!(told.change(PEER, change(1, 1, "b", 1)), Taken::Yes, "it gets everything anyway");
-        assert_eq!(told.part(PEER, all(1, 2, &["a"])), Taken::Yes);
-        assert!(!wants(&told, "x") && wants(&told, "a"));
+    fn what_was_announced_to_an_earlier_incarnation_is_forgotten() {
+        let mut remote = with(1, 1);
+        assert_eq!(remote.part(PEER, all(1, 1, &["a"])), Taken::Yes);
+        set(&mut remote, 2, 1, true);
+        assert!(wants(&remote, "x"), "changes may have been missed");
+        assert_eq!(remote.part(PEER, all(1, 1, &["a"])), Taken::Yes);
+        assert!(wants(&remote, "x"), "still of the earlier time");
+        assert_eq!(remote.change(PEER, change(1, 1, "b", 1)), Taken::Yes, "it gets everything anyway");
+        assert_eq!(remote.part(PEER, all(1, 2, &["a"])), Taken::Yes);
+        assert!(!wants(&remote, "x") && wants(&remote, "a"));
     }
 
     #[test]
     fn routes_may_come_in_parts() {
-        let mut told = with(1, 1);
+        let mut remote = with(1, 1);
         let (first, second) = (all(1, 1, &["a"]), all(1, 1, &["b"]));
         let first = RoutesPart { last: false, ..first };
-        assert_eq!(told.part(PEER, first.clone()), Taken::Yes);
-        assert!(wants(&told, "x"));
-        assert_eq!(told.part(PEER, first), Taken::Yes, "the stream began anew");
-        assert_eq!(told.part(PEER, RoutesPart { part: 1, ..second }), Taken::Yes);
-        assert!(wants(&told, "a") && wants(&told, "b") && !wants(&told, "x"));
+        assert_eq!(remote.part(PEER, first.clone()), Taken::Yes);
+        assert!(wants(&remote, "x"));
+        assert_eq!(remote.part(PEER, first), Taken::Yes, "the stream began anew");
+        assert_eq!(remote.part(PEER, RoutesPart { part: 1, ..second }), Taken::Yes);
+        assert!(wants(&remote, "a") && wants(&remote, "b") && !wants(&remote, "x"));
     }
 
     fn with_groups(filters: &[(NodeId, &str, u32)]) -> RemoteRoutes {
-        let mut told = RemoteRoutes::default();
+        let mut remote = RemoteRoutes::default();
         let standing = Standing { last: Incarnation(1), alive: true };
-        told.set_members(Incarnation(1), &[PEER, OTHER].map(|node| (node, standing)).into());
+        remote.set_members(Incarnation(1), &[PEER, OTHER].map(|node| (node, standing)).into());
         for node in [PEER, OTHER] {
             let routes = filters.iter().filter(|(at, ..)| *at == node);
             let routes = routes
                 .map(|(_, filter, count)| Route { filter: (*filter).to_owned(), count: *count, away: false })
                 .collect();
-            assert_eq!(told.part(node, RoutesPart { routes, ..all(1, 1, &[]) }), Taken::Yes);
+            assert_eq!(remote.part(node, RoutesPart { routes, ..all(1, 1, &[]) }), Taken::Yes);
         }
         for (_, group, count) in filters.iter().filter(|(at, ..)| *at == ME) {
-            told.set_own(group, *count, false);
+            remote.set_own(group, *count, false);
         }
-        told
+        remote
     }
 
     /// How often each node serves the group in so many messages, this one included.
-    fn served(told: &RemoteRoutes, group: &str, topic: &str, messages: usize) -> BTreeMap<NodeId, usize> {
+    fn served(remote: &RemoteRoutes, group: &str, topic: &str, messages: usize) -> BTreeMap<NodeId, usize> {
         let mut served = BTreeMap::new();
         for _ in 0..messages {
-            let FanOut { here, peers, .. } = told.spread(topic, 0);
+            let FanOut { here, peers, .. } = remote.spread(topic, 0);
             let parts = peers.iter().map(|(node, part)| (*node, part)).chain([(ME, &here)]);
             let by: Vec<NodeId> = parts.filter(|(_, part)| part.serves(group)).map(|(node, _)| node).collect();
             assert_eq!(by.len(), 1, "{group} is served by {by:?}");
@@ -355,66 +351,66 @@ mod tests {
 
     #[test]
     fn each_group_is_served_by_one_node_as_often_as_it_has_members() {
-        let told = with_groups(&[(ME, "$share/g/s", 1), (PEER, "$share/g/s", 2), (OTHER, "$share/g/s", 3)]);
-        assert_eq!(served(&told, "$share/g/s", "s", 60), BTreeMap::from([(ME, 10), (PEER, 20), (OTHER, 30)]));
-        assert_eq!(served(&told, "$share/only/s", "s", 10), BTreeMap::from([(ME, 10)]), "nobody else has members");
-        let told = with_groups(&[(PEER, "$share/g/#", 1), (OTHER, "$share/h/s", 1), (OTHER, "s", 1)]);
-        assert_eq!(served(&told, "$share/g/#", "s", 4), BTreeMap::from([(PEER, 4)]));
-        assert_eq!(served(&told, "$share/h/s", "s", 4), BTreeMap::from([(OTHER, 4)]));
-        let plain: Vec<_> = told.spread("s", 0).peers.into_iter().map(|(node, part)| (node, part.plain)).collect();
+        let remote = with_groups(&[(ME, "$share/g/s", 1), (PEER, "$share/g/s", 2), (OTHER, "$share/g/s", 3)]);
+        assert_eq!(served(&remote, "$share/g/s", "s", 60), BTreeMap::from([(ME, 10), (PEER, 20), (OTHER, 30)]));
+        assert_eq!(served(&remote, "$share/only/s", "s", 10), BTreeMap::from([(ME, 10)]), "nobody else has members");
+        let remote = with_groups(&[(PEER, "$share/g/#", 1), (OTHER, "$share/h/s", 1), (OTHER, "s", 1)]);
+        assert_eq!(served(&remote, "$share/g/#", "s", 4), BTreeMap::from([(PEER, 4)]));
+        assert_eq!(served(&remote, "$share/h/s", "s", 4), BTreeMap::from([(OTHER, 4)]));
+        let plain: Vec<_> = remote.spread("s", 0).peers.into_iter().map(|(node, part)| (node, part.plain)).collect();
         assert_eq!(plain, [(PEER, false), (OTHER, true)]);
-        assert_eq!(told.spread("$share", 0), FanOut::here());
+        assert_eq!(remote.spread("$share", 0), FanOut::here());
     }
 
     #[test]
-    fn who_has_not_told_serves_the_groups_that_nobody_else_was_chosen_for() {
-        let mut told = with_groups(&[(ME, "$share/mine/s", 1), (ME, "$share/far/x", 1), (PEER, "$share/g/s", 1)]);
+    fn who_has_not_announced_serves_the_groups_that_nobody_else_was_chosen_for() {
+        let mut remote = with_groups(&[(ME, "$share/mine/s", 1), (ME, "$share/far/x", 1), (PEER, "$share/g/s", 1)]);
         let third = (THIRD, Standing { last: Incarnation(1), alive: true });
-        let mut members = told.members.clone();
+        let mut members = remote.members.clone();
         members.extend([third]);
-        told.set_members(Incarnation(1), &members);
+        remote.set_members(Incarnation(1), &members);
         for group in ["$share/mine/s", "$share/g/s"] {
-            assert_eq!(served(&told, group, "s", 3).len(), 1);
+            assert_eq!(served(&remote, group, "s", 3).len(), 1);
         }
-        let peers = told.spread("s", 0).peers;
+        let peers = remote.spread("s", 0).peers;
         let (_, part) = peers.iter().find(|(node, _)| *node == THIRD).unwrap();
         assert!(part.plain && part.serves("$share/unknown/s") && part.serves("$share/far/x"));
     }
 
     #[test]
     fn a_message_goes_on_to_nodes_that_were_not_tried() {
-        let told = with_groups(&[(ME, "$share/g/s", 1), (PEER, "$share/g/s", 1)]);
+        let remote = with_groups(&[(ME, "$share/g/s", 1), (PEER, "$share/g/s", 1)]);
         let unserved = |group: &str, tried: &[Home]| Unserved {
             group: group.into(),
             tried: tried.iter().copied().collect(),
             client_hash: 0,
         };
         let peer = Home::Peer(PEER);
-        assert_eq!(told.choose_again(&unserved("$share/g/s", &[peer])), Some(Home::Here));
-        assert_eq!(told.choose_again(&unserved("$share/g/s", &[peer, Home::Here])), None);
-        assert_eq!(told.choose_again(&unserved("$share/h/s", &[])), None);
+        assert_eq!(remote.choose_again(&unserved("$share/g/s", &[peer])), Some(Home::Here));
+        assert_eq!(remote.choose_again(&unserved("$share/g/s", &[peer, Home::Here])), None);
+        assert_eq!(remote.choose_again(&unserved("$share/h/s", &[])), None);
     }
 
     #[test]
-    fn by_the_hash_of_the_client_every_node_chooses_the_same_one_and_tells_it_the_hash() {
+    fn by_the_hash_of_the_client_every_node_chooses_the_same_one_and_sends_it_the_hash() {
         let nodes = [ME, PEER, OTHER];
         // The same three members, as each of the three nodes sees them.
         let views = nodes.map(|me| {
-            let mut told = RemoteRoutes::new(Strategy::HashOfClient);
-            told.identify(me);
+            let mut remote = RemoteRoutes::new(Strategy::HashOfClient);
+            remote.identify(me);
             let standing = Standing { last: Incarnation(1), alive: true };
             let others: Vec<NodeId> = nodes.into_iter().filter(|node| *node != me).collect();
-            told.set_members(Incarnation(1), &others.iter().map(|node| (*node, standing)).collect());
+            remote.set_members(Incarnation(1), &others.iter().map(|node| (*node, standing)).collect());
             for node in others {
-                assert_eq!(told.part(node, all(1, 1, &["$share/g/s"])), Taken::Yes);
+                assert_eq!(remote.part(node, all(1, 1, &["$share/g/s"])), Taken::Yes);
             }
-            told.set_own("$share/g/s", 1, false);
-            (me, told)
+            remote.set_own("$share/g/s", 1, false);
+            (me, remote)
         });
         let mut reached = BTreeSet::new();
         for client_hash in 0..30 {
-            let chosen = views.each_ref().map(|(me, told)| {
-                let FanOut { here, peers, .. } = told.spread("s", client_hash);
+            let chosen = views.each_ref().map(|(me, remote)| {
+                let FanOut { here, peers, .. } = remote.spread("s", client_hash);
                 let all = peers.into_iter().chain([(*me, here)]);
                 let serving = |(node, part): (NodeId, NodeDelivery)| {
                     part.serves("$share/g/s").then_some((node, part.client_hash))
@@ -431,9 +427,9 @@ mod tests {
 
     #[test]
     fn by_chance_all_nodes_with_members_get_some() {
-        let mut told = with_groups(&[(ME, "$share/g/s", 1), (PEER, "$share/g/s", 1), (OTHER, "$share/g/s", 1)]);
-        told.strategy = Strategy::Random;
-        let served = served(&told, "$share/g/s", "s", 300);
+        let mut remote = with_groups(&[(ME, "$share/g/s", 1), (PEER, "$share/g/s", 1), (OTHER, "$share/g/s", 1)]);
+        remote.strategy = Strategy::Random;
+        let served = served(&remote, "$share/g/s", "s", 300);
         assert!(served.len() == 3 && served.values().all(|count| (20..=180).contains(count)), "{served:?}");
     }
 
@@ -446,24 +442,24 @@ mod tests {
         let views: Vec<(NodeId, RemoteRoutes)> = counts
             .iter()
             .map(|(me, own)| {
-                let mut told = RemoteRoutes::default();
+                let mut remote = RemoteRoutes::default();
                 let standing = Standing { last: Incarnation(1), alive: true };
                 let others: Vec<_> = counts.iter().filter(|(node, _)| node != me).collect();
-                told.set_members(Incarnation(1), &others.iter().map(|(node, _)| (*node, standing)).collect());
+                remote.set_members(Incarnation(1), &others.iter().map(|(node, _)| (*node, standing)).collect());
                 for (node, count) in others {
                     let route = Route { filter: group.to_owned(), count: *count, away: false };
                     let part = RoutesPart { routes: vec![route], ..all(1, 1, &[]) };
-                    assert_eq!(told.part(*node, part), Taken::Yes);
+                    assert_eq!(remote.part(*node, part), Taken::Yes);
                 }
-                told.set_own(group, *own, false);
-                (*me, told)
+                remote.set_own(group, *own, false);
+                (*me, remote)
             })
             .collect();
         let mut served: BTreeMap<NodeId, usize> = BTreeMap::new();
         for client in (0..2000).map(|n| ClientId::new(&format!("client-{n}")).unwrap()) {
             let by: Vec<NodeId> = views
                 .iter()
-                .filter(|(me, told)| told.spread_about(topic, &client, *me).here.serves(group))
+                .filter(|(me, remote)| remote.spread_about(topic, &client, *me).here.serves(group))
                 .map(|(me, _)| *me)
                 .collect();
             assert_eq!(by.len(), 1, "{client} is served by {by:?}");

@@ -83,7 +83,7 @@ impl Problem {
     /// 403.
     pub(crate) const FORBIDDEN: Problem =
         Problem::new(StatusCode::FORBIDDEN, "not_authorized", "no policy lets this account connect");
-    /// 403 of what tells of everybody.
+    /// 403 for a query that covers all clients.
     pub(crate) const FORBIDDEN_EVERYBODY: Problem = Problem::new(
         StatusCode::FORBIDDEN,
         "not_authorized",

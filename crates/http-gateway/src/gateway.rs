@@ -138,8 +138,8 @@ async fn run(
     let Started { addresses, servers } = match open(config, probes, parts) {
         Ok(started) => started,
         Err(error) => {
-            // The receiver waits in `start`; were it gone, nobody could be told.
-            let _told = sender.send(Err(error));
+            // The receiver waits in `start`; were it gone, nobody would need the error.
+            let _sent = sender.send(Err(error));
             return;
         }
     };

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-/// Seats of all workers together.
+/// Permits shared by all workers.
 #[derive(Clone)]
 pub(crate) struct Permits {
     taken: Arc<AtomicUsize>,
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_are_so_many_seats_and_one_left_is_free_again() {
+    fn there_are_so_many_permits_and_one_left_is_free_again() {
         let permits = Permits::new(2);
         let (first, second) = (permits.take(), permits.take());
         assert!(first.is_some() && second.is_some() && permits.clone().take().is_none());
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn several_seats_are_taken_together_or_not_at_all() {
+    fn several_permits_are_taken_together_or_not_at_all() {
         let permits = Permits::new(5);
         let three = permits.take_many(3);
         assert!(three.is_some() && permits.take_many(3).is_none() && permits.take_many(usize::MAX).is_none());

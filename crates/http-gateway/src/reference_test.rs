@@ -52,27 +52,28 @@ fn calls(cell: &str) -> Vec<(String, String)> {
 #[test]
 fn the_page_has_every_call_of_the_data_plane() {
     let (data_plane, _) = page();
-    let told: BTreeSet<Route> = rows(&data_plane)
+    let documented: BTreeSet<Route> = rows(&data_plane)
         .flat_map(|cells| quoted(&cells[0]).map(str::to_owned).collect::<Vec<_>>())
         .filter_map(|call| Route::of(call.rsplit(' ').next()?))
         .collect();
-    assert_eq!(told, ROUTES.into_iter().collect());
+    assert_eq!(documented, ROUTES.into_iter().collect());
 }
 
 #[test]
 fn the_page_has_every_call_of_the_management_api_with_its_role() {
     let (_, management) = page();
-    let mut told = BTreeSet::new();
+    let mut documented = BTreeSet::new();
     for cells in rows(&management).filter(|cells| cells[0].contains(" /")) {
         for (method, path) in calls(&cells[0]) {
-            told.insert((method, path, cells[1].clone()));
+            documented.insert((method, path, cells[1].clone()));
         }
     }
-    let of_page: BTreeSet<_> = told.iter().map(|(method, path, _)| (method.clone(), path.clone())).collect();
+    let of_page: BTreeSet<_> = documented.iter().map(|(method, path, _)| (method.clone(), path.clone())).collect();
     let mut served = BTreeSet::new();
     for (method, path, role) in routes() {
         let (_, path) = calls(&format!("`{method} /{path}`")).remove(0);
-        let roles = told.iter().find(|(m, p, _)| (m.as_str(), p) == (method, &path)).map(|(.., roles)| roles.as_str());
+        let roles =
+            documented.iter().find(|(m, p, _)| (m.as_str(), p) == (method, &path)).map(|(.., roles)| roles.as_str());
         assert!(roles.is_some_and(|roles| roles.contains(role.as_str())), "{method} {path}: {role}, not {roles:?}");
         served.insert((method.to_owned(), path));
     }
@@ -118,7 +119,7 @@ const MAKERS: [(&str, u16); 15] = [
 #[test]
 fn the_page_has_every_code_with_its_status_and_no_other() {
     let (data_plane, management) = page();
-    let mut told = BTreeSet::new();
+    let mut documented = BTreeSet::new();
     for cells in [&data_plane, &management].into_iter().flat_map(|text| rows(text)) {
         let statuses: Vec<u16> = cells[0].split(", ").filter_map(|status| status.parse().ok()).collect();
         let is_code = |word: &&str| {
@@ -126,14 +127,14 @@ fn the_page_has_every_code_with_its_status_and_no_other() {
         };
         let codes: Vec<&str> = cells.get(1).map(|cell| quoted(cell).filter(is_code).collect()).unwrap_or_default();
         for status in &statuses {
-            told.extend(codes.iter().map(|code| (*status, (*code).to_owned())));
+            documented.extend(codes.iter().map(|code| (*status, (*code).to_owned())));
         }
     }
     let mut made = BTreeSet::new();
     codes_of(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/src")), &mut made);
     assert!(made.len() > 60, "the sources are read as they are written no more: {made:?}");
-    let missing: Vec<_> = made.difference(&told).collect();
+    let missing: Vec<_> = made.difference(&documented).collect();
     assert!(missing.is_empty(), "not on the page: {missing:?}");
-    let invented: Vec<_> = told.difference(&made).collect();
+    let invented: Vec<_> = documented.difference(&made).collect();
     assert!(invented.is_empty(), "only on the page: {invented:?}");
 }

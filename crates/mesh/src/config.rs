@@ -130,7 +130,7 @@ pub enum ConfigError {
     /// Out of range.
     #[error("call_queue_max is {0}; it must be between 1 and {CALL_QUEUE_MAX_MAX}")]
     QueueSize(usize),
-    /// The bound listener does not tell its address.
+    /// The bound listener's address cannot be read.
     #[error("the mesh listener cannot be used: {0}")]
     Listener(String),
 }

@@ -5,7 +5,7 @@
 //! outcome is unknown; no call is ever sent twice here. On top of
 //! them [`OutgoingStreams`] and [`IncomingStreams`] are one ordered stream for each direction of a pair, whose items are
 //! sent again until they are taken, and taken once. What the
-//! payloads mean belongs to the shells above, and who the peers are is told by them too.
+//! payloads mean belongs to the shells above, and they also supply the peers.
 
 #![forbid(unsafe_code)]
 

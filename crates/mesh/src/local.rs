@@ -2,7 +2,7 @@
 
 use crate::{
     config::{MeshTls, is_loopback},
-    limits::{NO_LINK_TOLD_EVERY, SNAPSHOTS_AT_ONCE_MAX},
+    limits::{NO_LINK_LOG_INTERVAL, SNAPSHOTS_AT_ONCE_MAX},
     metrics::Metrics,
     transport::{resolve::Resolve, secret::Secret},
 };
@@ -45,7 +45,7 @@ pub(crate) struct Local {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) tasks: TaskTracker,
     pub(crate) ended: CancellationToken,
-    refused_told: Mutex<Option<Instant>>,
+    refusal_logged_at: Mutex<Option<Instant>>,
 }
 
 /// What a mesh is handed at its start.
@@ -76,7 +76,7 @@ impl Local {
             metrics: Arc::new(Metrics::new()),
             tasks: TaskTracker::new(),
             ended: CancellationToken::new(),
-            refused_told: Mutex::default(),
+            refusal_logged_at: Mutex::default(),
         }
     }
 
@@ -90,12 +90,12 @@ impl Local {
     }
 
     /// Says once in a while why this node refuses those who dial it: a wrong secret would show on the other side alone.
-    pub(crate) fn tell_of_refused(&self, why: &str) {
-        let mut told = self.refused_told.lock();
-        if told.is_some_and(|told| told.elapsed() < NO_LINK_TOLD_EVERY) {
+    pub(crate) fn log_refusal(&self, why: &str) {
+        let mut logged_at = self.refusal_logged_at.lock();
+        if logged_at.is_some_and(|logged_at| logged_at.elapsed() < NO_LINK_LOG_INTERVAL) {
             return tracing::debug!(why, "a connection is refused");
         }
-        *told = Some(Instant::now());
+        *logged_at = Some(Instant::now());
         tracing::warn!(why, "a connection of another node is refused");
     }
 }

@@ -105,8 +105,8 @@ impl Mesh {
         self.address
     }
 
-    /// Tells who this node is; a cluster id has at most 255 bytes. From now on links are dialled and accepted. With another id or cluster than before, all
-    /// links begin anew.
+    /// Sets this node's identity; a cluster id has at most 255 bytes. From now on links are dialled and accepted. With another
+    /// id or cluster than before, all links begin anew.
     pub fn identify(&self, me: NodeId, cluster_id: String) {
         let identity = Some(Identity { me, cluster_id });
         let former = self.links.local.identity.borrow().clone();
@@ -169,7 +169,7 @@ impl Mesh {
     /// a relay, where there is one.
     ///
     /// # Errors
-    /// See [`CallError`]; it tells whether the call was handled.
+    /// See [`CallError`]; it says whether the call was handled.
     pub async fn call(
         &self,
         to: NodeId,

@@ -14,7 +14,7 @@ const RELAYED: &str = "rollcall_mesh_relayed_total";
 const RECEIVED: &str = "rollcall_mesh_calls_received_total";
 /// Batches of frames written to other nodes.
 const BATCHES: &str = "rollcall_mesh_batches_sent_total";
-/// Frames in those batches; how many share one tells how well calls share messages.
+/// Frames in those batches; how many share one shows how well calls share messages.
 const FRAMES: &str = "rollcall_mesh_frames_sent_total";
 /// Links that this node dialled and that are up.
 const LINKS: &str = "rollcall_mesh_links";
@@ -40,7 +40,7 @@ pub(crate) struct Metrics {
     pub(crate) received: Counter,
     /// Batches written.
     pub(crate) batches: Counter,
-    /// Frames in them; frames for each batch tell how well calls share messages.
+    /// Frames in them; frames for each batch show how well calls share messages.
     pub(crate) frames: Counter,
     /// Links this node dialled that are up.
     pub(crate) links: Gauge,

@@ -1,4 +1,4 @@
-//! What is told of a connection that ended before CONNACK: it is counted, and kept for operators where somebody was refused.
+//! Connections that ended before CONNACK: all are counted, and refusals are recorded for operators.
 
 use crate::metrics::{Unanswered, unanswered};
 use rollcall_broker::{Broker, Refused};
@@ -33,7 +33,7 @@ pub(crate) struct NotOpened {
     pub(crate) address: SocketAddr,
 }
 
-pub(crate) fn tell(broker: &Broker, ended: NotOpened, asking: Option<Asking>) {
+pub(crate) fn record(broker: &Broker, ended: NotOpened, asking: Option<Asking>) {
     let NotOpened { cause, why, address } = ended;
     unanswered(cause);
     // Balancers open and close connections all the time to see whether somebody listens.

@@ -50,7 +50,7 @@ pub(crate) async fn serve(accepted: Accepted, shared: Shared) {
     socket.is_served();
     let Opened { io, closed, peer } = match result {
         Ok(opened) => opened,
-        Err(ended) => return refused::tell(&shared.broker, ended, None),
+        Err(ended) => return refused::record(&shared.broker, ended, None),
     };
     let wire = Wire::new(shared.limits.packet_bytes_max, shared.names, shared.reason_strings);
     let engine = Engine::new(Dependencies {

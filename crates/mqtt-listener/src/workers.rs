@@ -32,7 +32,7 @@ impl Workers {
 
     /// Waits until a worker takes sockets.
     pub(crate) async fn ready(&mut self) {
-        // An error means that the pool is gone; handing over will tell.
+        // An error means that the pool is gone; handing over will report it.
         drop(self.ready.wait_for(|ready| *ready).await);
     }
 

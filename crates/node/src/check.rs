@@ -7,7 +7,7 @@ use crate::{
     settings,
 };
 
-/// All that is wrong with a configuration beyond what its own text tells.
+/// All that is wrong with a configuration beyond what its own text shows.
 #[must_use]
 pub fn check(config: &Config) -> Vec<StartError> {
     let between_nodes = || {

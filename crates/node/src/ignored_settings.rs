@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// Looks once, when the cluster is known, and says what it finds in the log.
-pub(crate) async fn tell(config: Config, mesh: Arc<Mesh>, replication: Arc<Replication>, ended: CancellationToken) {
+pub(crate) async fn report(config: Config, mesh: Arc<Mesh>, replication: Arc<Replication>, ended: CancellationToken) {
     let looking = async {
         // A member goes by its data, whatever its seeds are.
         for refusal in formation::refusals(&config.cluster.seeds, &mesh).await {

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-/// Where Linux tells it: what a container may use, by either version of control groups, and what the machine has.
-const TOLD_IN: [&str; 3] =
+/// Where Linux reports the container's limit (cgroups of either version) and the machine's memory.
+const LIMIT_FILES: [&str; 3] =
     ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes", "/proc/meminfo"];
-/// What is taken for granted where nothing tells it.
-const UNTOLD_BYTES: u64 = 1024 * 1024 * 1024;
+/// Assumed when none of the files gives a limit.
+const FALLBACK_BYTES: u64 = 1024 * 1024 * 1024;
 /// The part that may be taken up by messages that wait: one in so many.
 const QUEUES_SHARE: u64 = 4;
 
@@ -14,16 +14,16 @@ const QUEUES_SHARE: u64 = 4;
 pub(crate) fn for_queues(configured: u64) -> usize {
     let bytes = match configured {
         0 => {
-            let told = TOLD_IN.iter().filter_map(|path| told_by(&fs::read_to_string(path).ok()?));
-            told.min().unwrap_or(UNTOLD_BYTES) / QUEUES_SHARE
+            let limits = LIMIT_FILES.iter().filter_map(|path| parse_limit(&fs::read_to_string(path).ok()?));
+            limits.min().unwrap_or(FALLBACK_BYTES) / QUEUES_SHARE
         }
         configured => configured,
     };
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// The bytes that the text of one of these files tells; `None` for no limit.
-fn told_by(text: &str) -> Option<u64> {
+/// In bytes; `None` for no limit.
+fn parse_limit(text: &str) -> Option<u64> {
     let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
     match total {
         Some(kibibytes) => kibibytes.trim().parse::<u64>().ok()?.checked_mul(1024),
@@ -42,10 +42,10 @@ mod tests {
     }
 
     #[test]
-    fn each_way_of_telling_it_is_read() {
-        assert_eq!(told_by("536870912\n"), Some(536_870_912));
-        assert_eq!(told_by("max\n"), None);
-        assert_eq!(told_by("MemTotal:        2048 kB\nMemFree:            1 kB\n"), Some(2_097_152));
-        assert_eq!(told_by(""), None);
+    fn each_file_format_is_parsed() {
+        assert_eq!(parse_limit("536870912\n"), Some(536_870_912));
+        assert_eq!(parse_limit("max\n"), None);
+        assert_eq!(parse_limit("MemTotal:        2048 kB\nMemFree:            1 kB\n"), Some(2_097_152));
+        assert_eq!(parse_limit(""), None);
     }
 }

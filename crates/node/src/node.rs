@@ -217,7 +217,12 @@ impl Startup {
     fn spawn_duties(&self, parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
         let Member { replication, broker, .. } = &*parts.member;
         parts.member.spawn_duties(tasks, stop);
-        tasks.spawn(ignored_settings::tell(self.config.clone(), self.mesh.clone(), replication.clone(), stop.clone()));
+        tasks.spawn(ignored_settings::report(
+            self.config.clone(),
+            self.mesh.clone(),
+            replication.clone(),
+            stop.clone(),
+        ));
         let (accounts, certificates) = (parts.accounts.clone(), self.certificates.clone());
         tasks.spawn(accounts::follow(replication.clone(), accounts, broker.clone(), certificates, stop.clone()));
         let members = Members {
@@ -234,7 +239,7 @@ impl Startup {
         tasks.spawn(async move { forwarder.compare_now_and_then(COMPARE_EVERY, stop).await });
     }
 
-    /// Who this process is, and whom to tell.
+    /// Who this process is, and whom to notify.
     fn introducing(&self, me: NodeId, founding: &Founding, store: &Store) -> Result<Introducing, StartError> {
         let directory = DirectoryId(self.directory.id().0);
         let process = Process::new(rand::random(), &self.directory.place()?, self.directory.count_start()?);

@@ -1,6 +1,6 @@
 //! The facts of one connection, as its claim gave them: one copy, shared by the client's record and by the entries of
-//! the feed that tell of the connection. Packed into one piece of memory, since there is one for each client on record and
-//! for each connection that the feed tells of.
+//! the feed that refer to the connection. Packed into one piece of memory, since there is one for each client on record and
+//! for each connection in the feed.
 //!
 //! What does not belong here: whether the connection lasts, and how it ended.
 

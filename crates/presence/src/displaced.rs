@@ -77,7 +77,7 @@ impl PartitionState {
         claims.map(|(_, claim)| *claim).filter(|claim| !self.is_fenced(claim.owner))
     }
 
-    /// The state as it was stored, with what its feed tells of such claims.
+    /// The state as it was stored, with what its feed records such claims.
     #[must_use]
     pub fn recalling_displaced(mut self) -> PartitionState {
         let since = ClusterTime(self.timeline.time.0.saturating_sub(KEPT_MS));
@@ -103,7 +103,7 @@ mod tests {
         let mut ended = EndedByOthers::default();
         let client = ClientId::new("restless").unwrap();
         let owner = |node| Owner { node: NodeId(node), incarnation: Incarnation(1) };
-        let told = |ended: &EndedByOthers, client: &str| {
+        let claims_of = |ended: &EndedByOthers, client: &str| {
             let claims = ended.claims.get(client).into_iter().flatten();
             claims.map(|(_, claim)| (claim.owner.node.0, claim.epoch.0, claim.kicked)).collect::<Vec<_>>()
         };
@@ -113,12 +113,12 @@ mod tests {
         }
         ended.note(ClusterTime(1_001), &client, (Epoch(1_001), owner(1)), DisconnectReason::Kicked);
         ended.note(ClusterTime(1_002), &client, (Epoch(1_002), owner(1)), DisconnectReason::Normal);
-        assert_eq!(told(&ended, "restless"), [(2, 999, false), (1, 1_001, true)]);
+        assert_eq!(claims_of(&ended, "restless"), [(2, 999, false), (1, 1_001, true)]);
         assert_eq!(ended.order.len(), 2);
 
         let later = ClusterTime(1_001 + KEPT_MS);
         ended.note(later, &ClientId::new("another").unwrap(), (Epoch(1_003), owner(1)), DisconnectReason::Discarded);
-        assert_eq!(told(&ended, "restless"), [(1, 1_001, true)], "it is kept for {KEPT_MS} ms");
-        assert_eq!(told(&ended, "another"), [(1, 1_003, false)]);
+        assert_eq!(claims_of(&ended, "restless"), [(1, 1_001, true)], "it is kept for {KEPT_MS} ms");
+        assert_eq!(claims_of(&ended, "another"), [(1, 1_003, false)]);
     }
 }

@@ -115,7 +115,7 @@ pub struct ClientPage {
 }
 
 impl PartitionState {
-    /// All that may be told of one client.
+    /// All that may be reported about one client.
     #[must_use]
     pub fn facts(&self, client_id: &ClientId) -> Option<ClientFacts> {
         self.record(client_id.as_str()).map(|record| ClientFacts::of(client_id, record, &self.real_time))

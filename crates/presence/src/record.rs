@@ -139,12 +139,12 @@ impl Record {
         self.facts.keep_alive_s()
     }
 
-    /// The connection has another keep-alive from now on. Entries of the feed made before tell the old one.
+    /// The connection has another keep-alive from now on. Entries of the feed made before keep the old one.
     pub(crate) fn change_keep_alive(&mut self, keep_alive_s: u16) {
         self.facts.change_keep_alive(keep_alive_s);
     }
 
-    /// Its session is kept for another time from now on. Entries of the feed made before tell the old one.
+    /// Its session is kept for another time from now on. Entries of the feed made before keep the old one.
     pub(crate) fn change_session_expiry(&mut self, session_expiry_s: u32) {
         self.facts.change_session_expiry(session_expiry_s);
     }

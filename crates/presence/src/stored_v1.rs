@@ -1,4 +1,4 @@
-//! What format version 1 stored and sent where version 2 differs: entries of the feed told nothing of their connection,
+//! What format version 1 stored and sent where version 2 differs: entries of the feed held nothing of their connection,
 //! a record did not know the claim before it, and the feed was bounded by count alone. Read for ever; an entry is also
 //! written so, for a reader that knows no more.
 

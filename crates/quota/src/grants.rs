@@ -75,7 +75,7 @@ pub struct GrantTable {
     limit: u32,
     nodes: BTreeMap<NodeId, Grant>,
     knows_all: bool,
-    /// Heartbeats that told of somebody who found no room.
+    /// Heartbeats that reported a refusal for lack of quota.
     refusals: u64,
 }
 

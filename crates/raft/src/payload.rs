@@ -4,7 +4,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 /// The version of whatever has never changed its form. Older ones are decoded for ever; a newer one is refused.
 pub const FORMAT_VERSION: u8 = 1;
-/// The version of what tells of connections: entries of a feed.
+/// The format version of feed entries.
 pub const FEED_FORMAT_VERSION: u8 = 2;
 /// The newest version of the snapshot of a partition, which holds them. Each is written under the oldest version that can
 /// say it, from [`FEED_FORMAT_VERSION`] on.
@@ -13,23 +13,23 @@ pub const PARTITION_FORMAT_VERSION: u8 = 5;
 /// version that can say it ([`rollcall_presence::PartitionCommand::format_version`]): those that came first have version 1
 /// for ever.
 pub const COMMAND_FORMAT_VERSION: u8 = 5;
-/// The version of entries of a partition, their outcomes and its snapshot, where they tell of a backup. An earlier program
+/// The version of entries of a partition, their outcomes and its snapshot, where they refer to a backup. An earlier program
 /// must refuse these: it would take what it knows of them for the whole, and go on with another state than the others.
 pub const BACKUP_FORMAT_VERSION: u8 = 3;
 /// The newest version of changes of the cluster, their outcomes, and the snapshot of the cluster group. Each is written
 /// under the oldest version that can say it.
 pub const CLUSTER_FORMAT_VERSION: u8 = 5;
-/// The version of a snapshot of the cluster group that tells who may do what, and of no backup.
+/// The version of a snapshot of the cluster group that holds access rules but no backup.
 pub const ACCESS_FORMAT_VERSION: u8 = 2;
 
-/// The version of snapshots that tell how far real time is ahead, and of what notes it.
+/// The version of snapshots that record how far real time is ahead, and of what notes it.
 pub const REAL_TIME_FORMAT_VERSION: u8 = 5;
-/// The version of a snapshot of the cluster group that tells what all go by when they judge who is alive.
+/// The version of a snapshot of the cluster group that records what all go by when they judge who is alive.
 pub const LIVENESS_FORMAT_VERSION: u8 = 4;
 
-/// The newest format version that the members of any release read: what is written while nobody has told more.
+/// The newest format version that the members of any release read: what is written while nobody has reported a newer one.
 pub const FORMAT_VERSION_READ_BY_ALL: u8 = 2;
-/// Nodes tell each other one number of what they read.
+/// Nodes announce a single format version.
 const _: () = assert!(COMMAND_FORMAT_VERSION == CLUSTER_FORMAT_VERSION);
 
 /// Bytes that are no command of a known version.

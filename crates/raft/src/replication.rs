@@ -20,7 +20,7 @@ use crate::{
         read_point::ReadPoints,
         reader::Reader,
         term_check::{self, TermCheck},
-        waiters::TellAll,
+        waiters::FanOutSink,
     },
     retained::{client::RetainedClient, queue::retained_reply},
     wire,
@@ -185,7 +185,7 @@ impl Replication {
     /// Follows every partition's feed into `sinks`, and wakes who waits for a client, until shutdown.
     pub fn follow_feeds(&self, sinks: &[Arc<dyn FeedSink>]) {
         let waiters: Arc<dyn FeedSink> = self.questions.waiters().clone();
-        let sink: Arc<dyn FeedSink> = Arc::new(TellAll([&[waiters, self.feeds.clone()], sinks].concat()));
+        let sink: Arc<dyn FeedSink> = Arc::new(FanOutSink([&[waiters, self.feeds.clone()], sinks].concat()));
         for p in 0..self.groups.topology().partitions {
             let follow =
                 follower::follow(Arc::clone(&self.groups), PartitionId(p), Arc::clone(&sink), self.stop.clone());

@@ -308,16 +308,19 @@ fn how_far_real_time_is_ahead_is_noted_and_kept_in_format_5() {
     assert_eq!(read, partition);
     let since = |id| read.presence.facts(&ClientId::new(id).unwrap()).map(|facts| facts.since);
     assert_eq!((since("a"), since("b")), (Some(ClusterTime(1000)), Some(ClusterTime(3_602_000))));
-    let told = read.presence.feed().after(None, 9).unwrap();
-    let told: Vec<_> = told.iter().map(|entry| entry.in_real_time(read.presence.real_time())).collect();
+    let feed_entries = read.presence.feed().after(None, 9).unwrap();
+    let feed_entries: Vec<_> = feed_entries.iter().map(|entry| entry.in_real_time(read.presence.real_time())).collect();
     let connected_at = |entry: &FeedEntry| entry.facts.as_ref().map(rollcall_presence::ConnectionFacts::connected_at);
-    assert_eq!((told[0].at, connected_at(&told[0])), (ClusterTime(1000), Some(ClusterTime(1000))));
-    assert_eq!((told[1].at, connected_at(&told[1])), (ClusterTime(3_602_000), Some(ClusterTime(3_602_000))));
+    assert_eq!((feed_entries[0].at, connected_at(&feed_entries[0])), (ClusterTime(1000), Some(ClusterTime(1000))));
+    assert_eq!(
+        (feed_entries[1].at, connected_at(&feed_entries[1])),
+        (ClusterTime(3_602_000), Some(ClusterTime(3_602_000)))
+    );
 }
 
-/// A record tells how the connection before it ended, and so does the answer about one client.
+/// A record records how the connection before it ended, and so does the answer about one client.
 #[test]
-fn a_client_that_came_back_is_stored_and_told_in_format_3() {
+fn a_client_that_came_back_is_stored_and_reported_in_format_3() {
     let mut partition = Partition::new(PartitionId(3), LIMITS);
     let Operation::Claim(details) = claim("a") else { unreachable!() };
     let release = Operation::Release {

@@ -1,6 +1,6 @@
 //! A hash table of small numbers whose keys are kept elsewhere, so that an entry costs 8 bytes or so.
 //!
-//! Open addressing, at most half full, no tombstones. The caller names the hash of an entry and tells whether a found
+//! Open addressing, at most half full, no tombstones. The caller names the hash of an entry and decides whether a found
 //! number is the one it seeks.
 
 /// No number: an empty place.

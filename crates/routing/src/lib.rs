@@ -4,7 +4,7 @@
 //! topic name matches (MQTT 5.0, 4.7). It is generic over what names a session and over what a subscription carries,
 //! and its answers come in a fixed order.
 //!
-//! [`OwnRoutes`] is what a node tells the others of its interests, [`PeerRoutes`] what it knows of theirs, and a
+//! [`OwnRoutes`] is what a node announces of its interests, [`PeerRoutes`] what it knows of theirs, and a
 //! [`Group`] chooses the member of a shared subscription that gets a message.
 //!
 //! The grammar of names and filters is checked with the functions of `types`, passed on here. What does not belong

@@ -14,7 +14,7 @@ use std::{
     sync::Arc,
 };
 
-/// What became of something a peer told.
+/// The outcome of a peer's announcement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub enum Told {
@@ -50,7 +50,7 @@ struct Peer {
     /// Incarnations up to this one are over.
     fenced: Incarnation,
     incarnation: Incarnation,
-    /// Number of the last change; `None` until its routes were told.
+    /// Number of the last change; `None` until its routes were announced.
     sequence: Option<u64>,
     digest: u64,
     shared: BTreeMap<Arc<str>, Members>,
@@ -79,8 +79,8 @@ impl PeerRoutes {
         self.me = me;
     }
 
-    /// The peers there are, with the incarnations that serve, or may soon. What others told is dropped, earlier
-    /// incarnations are over, and one that serves wants everything until it tells.
+    /// The peers there are, with the incarnations that serve, or may soon. What others announced is dropped, earlier
+    /// incarnations are over, and one that serves wants everything until it announces.
     pub fn set_peers(&mut self, peers: &BTreeMap<NodeId, Option<Incarnation>>) {
         let gone: Vec<NodeId> = self.peers.keys().filter(|node| !peers.contains_key(node)).copied().collect();
         for node in gone {
@@ -104,12 +104,12 @@ impl PeerRoutes {
         }
     }
 
-    /// What is known of a peer counts no more: it wants everything until it tells all its routes again.
+    /// What is known of a peer counts no more: it wants everything until it announces all its routes again.
     pub fn unlearn(&mut self, node: NodeId) {
         self.forget(node);
     }
 
-    /// A peer tells one change.
+    /// Applies one change announced by a peer.
     pub fn apply(&mut self, from: NodeId, change: &RouteChange) -> Told {
         let Some(peer) = self.peers.get_mut(&from) else { return Told::Over };
         if change.incarnation < peer.incarnation || change.incarnation <= peer.fenced {
@@ -129,7 +129,7 @@ impl PeerRoutes {
         Told::Known
     }
 
-    /// A peer tells all its routes.
+    /// Installs a snapshot of a peer's routes.
     pub fn install(&mut self, from: NodeId, snapshot: &RouteSnapshot) -> Told {
         let Some(peer) = self.peers.get(&from) else { return Told::Over };
         let older = snapshot.incarnation == peer.incarnation && peer.sequence.is_some_and(|s| s > snapshot.sequence);
@@ -150,19 +150,18 @@ impl PeerRoutes {
         Told::Known
     }
 
-    /// A peer tells what its routes are in short. Changes on their way make no difference: what is told travels in
-    /// order.
-    pub fn compare(&self, from: NodeId, told: RouteDigest) -> Told {
+    /// Compares a peer's digest with its known routes. Changes in flight do not matter: announcements arrive in order.
+    pub fn compare(&self, from: NodeId, received: RouteDigest) -> Told {
         let Some(peer) = self.peers.get(&from) else { return Told::Over };
-        if told.incarnation < peer.incarnation || told.incarnation <= peer.fenced {
+        if received.incarnation < peer.incarnation || received.incarnation <= peer.fenced {
             return Told::Over;
         }
         let known = peer.sequence.map(|sequence| (peer.incarnation, sequence, peer.digest));
         match known {
-            Some((incarnation, sequence, _)) if incarnation == told.incarnation && sequence > told.sequence => {
+            Some((incarnation, sequence, _)) if incarnation == received.incarnation && sequence > received.sequence => {
                 Told::Known
             }
-            Some(known) if known == (told.incarnation, told.sequence, told.digest) => Told::Known,
+            Some(known) if known == (received.incarnation, received.sequence, received.digest) => Told::Known,
             _ => Told::Missing,
         }
     }
@@ -177,8 +176,8 @@ impl PeerRoutes {
     #[must_use]
     pub fn interested(&self, topic: &str) -> Interested {
         let unknown = |(node, peer): (&NodeId, &Peer)| {
-            let untold = peer.sequence.is_none() && peer.alive.is_some_and(|alive| alive > peer.fenced);
-            untold.then_some(*node)
+            let unannounced = peer.sequence.is_none() && peer.alive.is_some_and(|alive| alive > peer.fenced);
+            unannounced.then_some(*node)
         };
         let untold: BTreeSet<NodeId> = self.peers.iter().filter_map(unknown).collect();
         let mut interested = Interested { nodes: untold.clone(), untold, groups: BTreeSet::new() };
@@ -196,7 +195,7 @@ impl PeerRoutes {
         interested
     }
 
-    /// The members of a shared group on this node, as others are told; 0: none any more. Other filters change nothing.
+    /// The members of a shared group on this node, as announced to peers; 0: none any more. Other filters change nothing.
     pub fn set_own(&mut self, group: &str, count: u32, away: bool) {
         if split_shared(group).is_some() {
             self.set_members(&group.into(), Home::Here, Members { count, away });

@@ -1,7 +1,7 @@
-//! What a node tells the others of its interests: routes, each with how many of its subscriptions it stands for.
+//! What a node announces of its interests: routes, each with how many of its subscriptions it stands for.
 //!
 //! A route is a topic filter as clients write it, `$share/group/filter` included. For a plain filter only its coming and
-//! going is told; for a shared one each change of the number of members, and whether any has a connection, since the
+//! going is announced; for a shared one each change of the number of members, and whether any has a connection, since the
 //! choice depends on it. Changes are numbered from 1 in each incarnation; who misses one asks for all routes, and a digest
 //! shows whether two sides agree. What others do with it is `peer_routes.rs`.
 
@@ -82,19 +82,19 @@ impl OwnRoutes {
         *self = OwnRoutes { incarnation, ..OwnRoutes::default() };
     }
 
-    /// A new incarnation begins with the routes there are, as of sessions that outlive connections. To be told whole.
+    /// A new incarnation begins with the routes there are, as of sessions that outlive connections. To be announced whole.
     pub fn go_on(&mut self, incarnation: Incarnation) {
         self.incarnation = incarnation;
         self.sequence = 0;
     }
 
-    /// One subscription more with this filter; what to tell the others, if anything.
+    /// Adds a subscription; returns the change to announce, if any.
     pub fn add(&mut self, filter: &str) -> Option<RouteChange> {
         let count = self.count(filter).saturating_add(1);
         self.set(filter, Members { count, away: false })
     }
 
-    /// One subscription less with this filter; what to tell the others, if anything. One that is not there changes
+    /// One subscription less with this filter; what to announce, if anything. One that is not there changes
     /// nothing.
     pub fn remove(&mut self, filter: &str) -> Option<RouteChange> {
         let count = self.routes.get(filter)?.count.saturating_sub(1);
@@ -102,7 +102,7 @@ impl OwnRoutes {
     }
 
     /// The members of a shared filter from now on: those with a connection, or else all of them, who are away. What to
-    /// tell the others, if anything.
+    /// announce, if anything.
     pub fn set_members(&mut self, filter: &str, count: u32, away: bool) -> Option<RouteChange> {
         self.set(filter, Members { count, away: away && count > 0 })
     }
@@ -124,11 +124,11 @@ impl OwnRoutes {
     /// All there is, for a peer that knows nothing or has missed something.
     #[must_use]
     pub fn snapshot(&self) -> RouteSnapshot {
-        let told = |(filter, members): (&String, &Members)| route(filter, told_members(filter, *members));
+        let to_route = |(filter, members): (&String, &Members)| route(filter, announced_members(filter, *members));
         RouteSnapshot {
             incarnation: self.incarnation,
             sequence: self.sequence,
-            routes: self.routes.iter().map(told).collect(),
+            routes: self.routes.iter().map(to_route).collect(),
         }
     }
 
@@ -155,11 +155,12 @@ impl OwnRoutes {
             0 => self.routes.remove(filter),
             _ => self.routes.insert(filter.to_owned(), members),
         };
-        let (told, now) = (told_members(filter, before.unwrap_or_default()), told_members(filter, members));
-        if told == now {
+        let (announced, now) =
+            (announced_members(filter, before.unwrap_or_default()), announced_members(filter, members));
+        if announced == now {
             return None;
         }
-        self.digest ^= hash_of(filter, told) ^ hash_of(filter, now);
+        self.digest ^= hash_of(filter, announced) ^ hash_of(filter, now);
         self.sequence += 1;
         Some(RouteChange { incarnation: self.incarnation, sequence: self.sequence, route: route(filter, now) })
     }
@@ -169,8 +170,8 @@ fn route(filter: &str, Members { count, away }: Members) -> Route {
     Route { filter: filter.to_owned(), count, away }
 }
 
-/// What others are told of.
-fn told_members(filter: &str, members: Members) -> Members {
+/// The part of `members` that peers need to know.
+fn announced_members(filter: &str, members: Members) -> Members {
     if crate::split_shared(filter).is_some() { members } else { Members { count: members.count.min(1), away: false } }
 }
 

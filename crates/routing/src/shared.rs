@@ -3,7 +3,7 @@
 //! The choice is made twice with the same rule. The publisher's node chooses a node among those with members, each as
 //! likely as it has members, those without a connection where no others are left; that node chooses one of its own. When
 //! the chosen one goes before it has taken charge, the choice is made again without it: [`Group::choose`] takes those that
-//! were tried. What does not belong here: queues, links, and who is told.
+//! were tried. What does not belong here: queues, links, and who is notified.
 
 use crate::Affinity;
 use std::{
@@ -13,7 +13,7 @@ use std::{
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Members beyond this one that a node has of a group make it no more likely to be the keeper of a client.
-const SEATS_MAX: u32 = 64;
+const DRAWS_MAX: u32 = 64;
 
 /// How a member is chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -27,7 +27,7 @@ pub enum Strategy {
     HashOfClient,
 }
 
-/// What [`Strategy::HashOfClient`] goes by. Nodes tell it to each other, so it is the same on all of them.
+/// What [`Strategy::HashOfClient`] goes by. Nodes send it to each other, so it is the same on all of them.
 #[must_use]
 pub fn hash_of_client(client_id: &str) -> u64 {
     xxh3_64(client_id.as_bytes())
@@ -112,13 +112,13 @@ impl<M: Ord + Clone> Group<M> {
         let all_away = self.members.values().all(|state| state.away);
         let eligible = self.members.iter().filter(|(_, state)| all_away || !state.away);
         let drawn = |(member, state): &(&M, &Member)| {
-            let seats = (0..state.weight.min(SEATS_MAX)).map(|seat| {
+            let draws = (0..state.weight.min(DRAWS_MAX)).map(|draw_index| {
                 let mut candidate = [0; 12];
                 candidate[..8].copy_from_slice(&name(member).to_le_bytes());
-                candidate[8..].copy_from_slice(&seat.to_le_bytes());
+                candidate[8..].copy_from_slice(&draw_index.to_le_bytes());
                 of.to(&candidate)
             });
-            seats.max()
+            draws.max()
         };
         eligible.max_by_key(drawn).map(|(member, _)| member.clone())
     }

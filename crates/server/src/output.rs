@@ -42,7 +42,7 @@ fn write(text: &str) -> Result<(), Failure> {
     })
 }
 
-/// Writes a line to standard error. When even that is gone, nobody is left to be told.
+/// Writes a line to standard error. A failure is ignored: there is nowhere left to report it.
 pub(crate) fn complain(text: impl fmt::Display) {
     let _ = writeln!(io::stderr().lock(), "rollcall: {}", printable_lines(&text.to_string()));
 }

@@ -1,4 +1,4 @@
-//! What a process has used, as Linux tells it: processor time from `/proc/PID/stat`, resident memory from
+//! What a process has used, as Linux reports it: processor time from `/proc/PID/stat`, resident memory from
 //! `/proc/PID/smaps_rollup`.
 
 use crate::failure::Failure;

@@ -23,7 +23,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-/// Libraries that tell every step at info, and malformed requests of strangers at error: their word counts from here on
+/// Libraries that log every step at info, and malformed requests of strangers at error: their word counts from here on
 /// unless the directives name them. Spans of traces are no part of a line.
 const QUIET: &str =
     "openraft=error,actix_http::h1::dispatcher=off,actix_server=warn,ntex=warn,sled=warn,rollcall::trace=off";

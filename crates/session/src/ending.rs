@@ -72,7 +72,7 @@ pub struct Ending {
     pub farewell: Farewell,
     /// The will is to be published.
     pub owes_will: bool,
-    /// Why, in words for the client; empty where no farewell tells.
+    /// Why, in words for the client; empty where none is sent.
     pub why: &'static str,
 }
 

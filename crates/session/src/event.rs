@@ -157,7 +157,7 @@ pub struct Receipt {
 pub enum PublishVerdict {
     /// Every matching session has it.
     Accepted {
-        /// Some session matched, or may have: on other nodes that is not known. MQTT 5 clients are told when none did.
+        /// Some session matched, or may have: on other nodes that is not known. MQTT 5 clients are notified when none did.
         matched: bool,
     },
     /// The client may not publish to this topic.
@@ -202,7 +202,7 @@ pub enum UnsubscribeAnswer {
     Removed,
     /// There was none.
     NoneThere,
-    /// More than allowed in a second: nothing changed. MQTT 3 cannot be told so, and has to wait instead.
+    /// More than allowed in a second: nothing changed. MQTT 3 has no code for this, and has to wait instead.
     OverRate,
 }
 

@@ -17,7 +17,7 @@ pub struct Limits {
     /// Longest session expiry granted, in seconds; 0 = off: MQTT 5 clients have what they ask for, and sessions of MQTT 3,
     /// which cannot ask, are kept for ever.
     pub session_expiry_max_s: u32,
-    /// Largest packet accepted, in bytes, told to MQTT 5 clients (Maximum Packet Size).
+    /// Largest packet accepted, in bytes, announced to MQTT 5 clients (Maximum Packet Size).
     pub packet_bytes_max: u32,
     /// Largest application payload accepted, in bytes; 0 = off.
     pub payload_bytes_max: u32,

@@ -92,7 +92,7 @@ pub struct Connect {
     pub user_properties: Vec<(String, String)>,
 }
 
-/// A password. Its `Debug` form tells nothing.
+/// A password. Its `Debug` form reveals nothing.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(pub Vec<u8>);
 

@@ -1,4 +1,4 @@
-//! Why a CONNECT is refused after it was found valid, and what its client is told.
+//! Why a CONNECT is refused after it was found valid, and the answer to its client.
 
 use crate::ReasonCode;
 use std::{error, fmt};

@@ -144,11 +144,11 @@ impl DataDirectory {
         Ok(count)
     }
 
-    /// Tells this directory on this machine, since it was switched on, from every other place: from copies, and from the same
-    /// disk on another machine. Who holds the lock in a place knows that nobody else does.
+    /// Distinguishes this directory on this machine, since it was switched on, from every other place: from copies, and from
+    /// the same disk on another machine. Who holds the lock in a place knows that nobody else does.
     ///
     /// # Errors
-    /// When the file system does not tell.
+    /// When the file system cannot be queried.
     pub fn place(&self) -> Result<String, DirectoryError> {
         let lock = self.inner.lock.metadata();
         let lock = lock.map_err(|source| DirectoryError::Io { path: self.inner.path.join("lock"), source })?;

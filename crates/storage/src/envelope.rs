@@ -1,6 +1,6 @@
 //! The frame around everything stored: a format version, a checksum over place and content, the content.
 //!
-//! The frame itself is the same for all versions, so that damage is told from a newer format: the checksum covers the
+//! The frame itself is the same for all versions, so that damage is distinguished from a newer format: the checksum covers the
 //! version, and is compared first.
 
 /// The format version this program writes. Older ones are read for ever.
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_told_from_damage() {
+    fn a_newer_version_is_distinguished_from_damage() {
         let sealed = PLACE.seal_as(FORMAT_VERSION + 1, b"new");
         assert_eq!(PLACE.open(&sealed), Err(EnvelopeError::Newer(FORMAT_VERSION + 1)));
     }

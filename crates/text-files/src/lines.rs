@@ -11,9 +11,9 @@ pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Re
     match begin(&mut list) {
         Ok(Some(whole)) => {
             let lines: Vec<_> = whole.lines().map(str::to_owned).map(Ok).collect();
-            Box::new(lines.into_iter().filter(is_told))
+            Box::new(lines.into_iter().filter(is_not_empty))
         }
-        Ok(None) => Box::new(list.split(b'\n').enumerate().map(line).filter(is_told)),
+        Ok(None) => Box::new(list.split(b'\n').enumerate().map(line).filter(is_not_empty)),
         Err(error) => Box::new(std::iter::once(Err(error))),
     }
 }
@@ -47,7 +47,7 @@ fn line((place, line): (usize, io::Result<Vec<u8>>)) -> io::Result<String> {
     Ok(text)
 }
 
-fn is_told(line: &io::Result<String>) -> bool {
+fn is_not_empty(line: &io::Result<String>) -> bool {
     !matches!(line, Ok(line) if line.is_empty())
 }
 

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encrypted_key_is_told_from_a_broken_one() {
+    fn an_encrypted_key_is_distinguished_from_a_broken_one() {
         let new = in_pem("ENCRYPTED PRIVATE KEY", FIRST);
         let old = in_pem("RSA PRIVATE KEY", FIRST).replacen(
             "-----\n",

@@ -190,7 +190,7 @@ fn of_pem(path: &Path, error: &PemError) -> LoadError {
     LoadError::Content { path: path.to_owned(), problem: error.to_string() }
 }
 
-/// Why no client would take a server's certificate, as far as the library's own words would not tell.
+/// Why no client would take a server's certificate, as far as the library's own words would not explain it.
 fn unfit(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, read) = parse_x509_certificate(certificate.as_ref()).ok()?;
     let version = read.version().0 + 1;

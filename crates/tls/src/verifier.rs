@@ -1,4 +1,4 @@
-//! Client certificates at the handshake, where rustls does not tell which server name the client asked for: a
+//! Client certificates at the handshake, where rustls does not reveal which server name the client asked for: a
 //! certificate is asked for when any entry wants one, demanded when all do, and must be signed by an authority of one.
 //! Which entry it was is checked after the handshake ([`crate::Certificates::admit`]).
 

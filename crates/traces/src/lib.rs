@@ -97,7 +97,7 @@ where
         .with_max_export_batch_size(SPANS_PER_EXPORT_MAX)
         .with_scheduled_delay(EXPORT_EVERY)
         .build();
-    let told = [
+    let attributes = [
         KeyValue::new("service.instance.id", settings.node.clone()),
         KeyValue::new("service.version", settings.version),
     ];
@@ -105,7 +105,7 @@ where
         .with_span_processor(BatchSpanProcessor::builder(exporter).with_batch_config(batches).build())
         // Spans are made only for requests that were chosen before.
         .with_sampler(Sampler::AlwaysOn)
-        .with_resource(Resource::builder_empty().with_service_name("rollcall").with_attributes(told).build())
+        .with_resource(Resource::builder_empty().with_service_name("rollcall").with_attributes(attributes).build())
         .build();
     let layer = tracing_opentelemetry::layer()
         .with_tracer(provider.tracer("rollcall"))

@@ -4,10 +4,10 @@
 use crate::ClusterTime;
 use serde::{Deserialize, Serialize};
 
-/// Most notes that are kept. What is older than all of them is told by the oldest.
+/// Most notes that are kept. Earlier times use the oldest one.
 const NOTES_MAX: usize = 64;
 
-/// How far real time is ahead of cluster time, from which cluster time on. Replicated, so that all tell the same.
+/// How far real time is ahead of cluster time, from which cluster time on. Replicated, so that all nodes agree.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct RealTime {
     notes: Vec<(ClusterTime, i64)>,
@@ -53,19 +53,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_time_is_told_by_what_was_noted_last_before_it() {
+    fn each_time_is_converted_by_what_was_noted_last_before_it() {
         let mut real = RealTime::default();
         assert_eq!((real.at(ClusterTime(7)), real.ahead_ms()), (ClusterTime(7), 0));
         real.note(ClusterTime(100), 3_600_000);
         real.note(ClusterTime(200), -50);
         real.note(ClusterTime(250), -50);
-        let told = [99, 100, 199, 200, 300].map(|time| real.at(ClusterTime(time)).0);
-        assert_eq!(told, [99, 3_600_100, 3_600_199, 150, 250]);
+        let real_times = [99, 100, 199, 200, 300].map(|time| real.at(ClusterTime(time)).0);
+        assert_eq!(real_times, [99, 3_600_100, 3_600_199, 150, 250]);
         assert_eq!((real.ahead_ms(), real.notes.len()), (-50, 2));
     }
 
     #[test]
-    fn of_many_notes_the_last_ones_are_kept_and_the_oldest_of_them_tells_what_came_before() {
+    fn of_many_notes_the_last_ones_are_kept_and_the_oldest_of_them_covers_what_came_before() {
         let mut real = RealTime::default();
         for number in 1..=1000 {
             real.note(ClusterTime(number * 10), i64::try_from(number).unwrap_or(0) * 1000);

@@ -9,7 +9,7 @@ use rollcall_cluster::TOKEN_HASH_BYTES;
 use rollcall_contracts::IssuedToken;
 use sha2::{Digest as _, Sha256};
 
-/// What every token begins with, so that one can be told in a file it does not belong in.
+/// Prefix of every token, so that a leaked one can be recognised.
 pub const TOKEN_PREFIX: &str = "rct_";
 
 const ID_BYTES: usize = 8;

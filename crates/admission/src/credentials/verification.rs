@@ -16,7 +16,7 @@ use tokio::{
     time::timeout,
 };
 
-/// Attempts that wait for their turn; a further one is told that it cannot be checked now.
+/// Most attempts that may wait; further ones are refused as unavailable.
 pub(crate) const WAITERS_MAX: u64 = 8192;
 /// Longest wait for a turn.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);

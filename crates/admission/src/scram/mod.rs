@@ -128,7 +128,7 @@ impl AuthenticationExchange for Exchange {
     }
 }
 
-/// Nobody can tell it from one that was drawn, and it is the same at every node and after every start.
+/// Indistinguishable from a random salt, and the same on every node and after every start.
 fn salt_of_nobody(cluster_id: &str, username: &str) -> Vec<u8> {
     let key = hmac(SALTS_OF_NOBODY, cluster_id.as_bytes());
     hmac(&key, username.as_bytes())[..SALT_BYTES].to_vec()

@@ -38,7 +38,7 @@ pub(crate) enum NotCopied {
 }
 
 impl ClientSession {
-    /// The feed tells that the claim `epoch` followed `after` and did not ask for a clean start: as long as no other node
+    /// The feed reports that the claim `epoch` followed `after` and did not ask for a clean start: as long as no other node
     /// has taken the session, it is the one that belongs to it.
     pub(crate) fn claimed(&self, after: Epoch, epoch: Epoch, serving: Incarnation) {
         let mut inner = self.inner.lock();
@@ -73,7 +73,7 @@ impl ClientSession {
     }
 
     /// What the node with the claim `to` needs to go on with the session, which stays here until that node confirms. May be
-    /// asked again, and tells all there is each time.
+    /// asked again, and returns all there is each time.
     pub(crate) fn copy(
         &self,
         epoch: Epoch,

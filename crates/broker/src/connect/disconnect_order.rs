@@ -30,7 +30,7 @@ struct Inner {
 pub(crate) enum Ordered {
     /// End; stays in place.
     End(Order),
-    /// Another keep-alive is in force, in seconds; told once.
+    /// Another keep-alive is in force, in seconds; reported once.
     KeepAlive(u16),
 }
 
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn another_keep_alive_is_told_once_and_behind_an_end() {
+    fn another_keep_alive_is_reported_once_and_behind_an_end() {
         let order = DisconnectOrder::default();
         order.change_keep_alive(60);
         order.change_keep_alive(90);

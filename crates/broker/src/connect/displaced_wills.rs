@@ -1,7 +1,7 @@
 //! The wills of connections that were displaced by one of this node. They are this node's to publish, as any message, before
 //! the newcomer hears that it is in: whatever it publishes then comes behind them, on every node and in what is retained.
 //!
-//! Wills that are due for another reason are told by each node to its own subscribers (`retained/mod.rs`).
+//! Each node delivers wills that are due for another reason to its own subscribers (`retained/mod.rs`).
 
 use crate::{Broker, publish::WithoutConnection};
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ pub(crate) struct DisplacedWills {
 }
 
 impl Broker {
-    /// A claim of this node has displaced a connection whose will is due. To be called before the feed tells the claim.
+    /// A claim of this node has displaced a connection whose will is due. To be called before the feed delivers the claim.
     pub fn will_of_displaced(self: &Arc<Self>, client_id: &ClientId, will: Arc<Message>) {
         let Some(incarnation) = self.lease.serving() else { return };
         self.displaced_wills.under_way.lock().insert(client_id.clone());
@@ -39,11 +39,11 @@ impl Broker {
     }
 
     /// Waits, not for long, until the will of the connection that a claim has displaced is out, if there was one.
-    pub(crate) async fn displaced_is_told(&self, client_id: &ClientId, granted: &ClaimGranted) {
+    pub(crate) async fn await_displaced_will(&self, client_id: &ClientId, granted: &ClaimGranted) {
         let known = self.store.claim_known(client_id, granted.epoch).filter(|_| granted.displaced.is_some());
         let Some(known) = known else { return };
         let until = Instant::now() + OUT_WITHIN;
-        // The feed tells the will before the claim.
+        // The feed delivers the will before the claim.
         if !self.knows_claim(known.partition, client_id, granted.epoch).await {
             return;
         }

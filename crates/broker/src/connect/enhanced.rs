@@ -1,5 +1,5 @@
 //! Enhanced authentication: which authenticator is asked, and whose account an exchange must prove. None is there unless
-//! it is set. The packets of an exchange, its rounds and its time are the session's.
+//! the broker is built with one. The packets of an exchange, its rounds and its time are the session's.
 
 use crate::{Broker, Connection, Peer, connect::expiry::Expiries, metrics::Metrics};
 use rollcall_contracts::{
@@ -60,7 +60,7 @@ impl Broker {
     /// Begins an exchange: of a CONNECT, or of an open connection, which must prove its account anew.
     ///
     /// # Errors
-    /// What the client is told where there is no such method, or no CONNECT may come in.
+    /// The refusal for the client, if the method is unknown or no CONNECT is admitted.
     pub fn begin_authentication(
         &self,
         asked: &Authenticating,

@@ -45,7 +45,7 @@ impl Broker {
     /// After `Ok` the caller looks at its socket again, then at the gate at each write.
     ///
     /// # Errors
-    /// When the connection may not come in; the refusal says what its client is told.
+    /// The refusal for the client, if the connection is not admitted.
     pub async fn connect(
         self: &Arc<Self>,
         request: ConnectRequest,
@@ -57,7 +57,7 @@ impl Broker {
     /// The same for a client whose account an exchange has proved, where there is one; the rate was charged before it.
     ///
     /// # Errors
-    /// When the connection may not come in; the refusal says what its client is told.
+    /// The refusal for the client, if the connection is not admitted.
     pub async fn connect_as(
         self: &Arc<Self>,
         request: ConnectRequest,
@@ -101,27 +101,27 @@ impl Broker {
         let turn = self.registry.take_turn(&request.client_id, self.config.client_connects_waiting).await;
         let turn = turn.map_err(|_| ConnectRefusal::Busy)?;
         let (client_id, keep_alive_s) = (request.client_id.clone(), request.keep_alive_s);
-        // With the turn, so that no two of them see the same count. Who holds the id elsewhere only the claim tells.
+        // With the turn, so that no two of them see the same count. Only the claim reveals a holder on another node.
         let takeovers_max = self.config.client_takeovers_per_minute;
         if self.takeovers.is_used_up(&client_id, takeovers_max, self.lease.now()) {
             self.metrics.limited("client_takeovers_per_minute");
-            self.tell_of_contenders(&client_id, peer);
+            self.log_contention(&client_id, peer);
             return Err(ConnectRefusal::Flapping);
         }
-        let wish = SessionRequest::of(&request, &account, peer.ip());
-        let before = self.look_before(&wish).await?;
+        let session_request = SessionRequest::of(&request, &account, peer.ip());
+        let before = self.look_before(&session_request).await?;
         let granted = self.store.claim(self.details(request, &account, peer)).await.map_err(refusal)?;
         if granted.displaced.is_some() {
             self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
         }
         let fresh = FreshClaim::new(self, client_id.clone(), granted.epoch);
-        let (turn, resumable) = self.session_to_resume(&wish, before, &granted, turn).await?;
-        self.displaced_is_told(&client_id, &granted).await;
+        let (turn, resumable) = self.session_to_resume(&session_request, before, &granted, turn).await?;
+        self.await_displaced_will(&client_id, &granted).await;
         fresh.entered();
         // From here to the end nothing waits, so that a dropped future cannot leave a claim behind.
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let served = Served { epoch: granted.epoch, incarnation };
-        let (session, session_present) = self.session_for(wish, resumable, number, served);
+        let (session, session_present) = self.session_for(session_request, resumable, number, served);
         let connection = Arc::new(Connection::new(
             Identity {
                 number,
@@ -151,7 +151,7 @@ impl Broker {
         self.count_sessions();
         self.expiries.watch(&connection, &connection.account);
         drop(turn);
-        tell_displaced(displaced);
+        notify_displaced(displaced);
         // What was allowed when the session last had a connection, or when this one was let in, may be no more.
         if session_present || self.admission.access_version() != access_version {
             self.recheck(&connection);
@@ -206,8 +206,8 @@ impl Broker {
     }
 
     /// Says once a minute that a client id goes to and fro, and between whom.
-    fn tell_of_contenders(&self, client_id: &ClientId, comes: SocketAddr) {
-        if self.contenders_told.admit(client_id, 1, self.lease.now()) {
+    fn log_contention(&self, client_id: &ClientId, comes: SocketAddr) {
+        if self.contention_log_limit.admit(client_id, 1, self.lease.now()) {
             let holds = self.registry.connection_of(client_id).map(|present| present.source.to_string());
             let holds = holds.unwrap_or_else(|| "another node's client".to_owned());
             tracing::warn!(%client_id, %comes, holds, "two devices seem to have one client id: they push each other out");
@@ -224,16 +224,17 @@ impl Broker {
     }
 
     /// What is known before the claim of the session that this CONNECT may resume.
-    async fn look_before(&self, wish: &SessionRequest) -> Result<Before, ConnectRefusal> {
-        let here = self.session_here(wish).await?;
-        if wish.clean_start || (here.is_none() && !self.has_others()) {
+    async fn look_before(&self, session_request: &SessionRequest) -> Result<Before, ConnectRefusal> {
+        let here = self.session_here(session_request).await?;
+        if session_request.clean_start || (here.is_none() && !self.has_others()) {
             return Ok(Before { here, last: None, partition: PartitionId::default() });
         }
-        let on_record = self.store.status(wish.client_id.clone()).await.map_err(|_| ConnectRefusal::Unavailable)?;
+        let on_record =
+            self.store.status(session_request.client_id.clone()).await.map_err(|_| ConnectRefusal::Unavailable)?;
         let (last, partition) = (on_record.epoch, on_record.partition);
         let is_elsewhere = last > here.as_ref().map(|(_, served_under)| *served_under);
-        let is_kept = wish.terms.session_expiry_s > 0;
-        if is_elsewhere && is_kept && self.may_be_out_of_reach(&wish.client_id).await {
+        let is_kept = session_request.terms.session_expiry_s > 0;
+        if is_elsewhere && is_kept && self.may_be_out_of_reach(&session_request.client_id).await {
             return Err(ConnectRefusal::SessionsUnavailable);
         }
         Ok(Before { here, last, partition })
@@ -242,43 +243,43 @@ impl Broker {
     /// The session of this node that a CONNECT may resume, with the epoch it was last served under. One of another account
     /// is neither resumed nor, where accounts are bound, discarded. One whose client is connected, on whichever
     /// node, is guarded by its claim.
-    async fn session_here(&self, wish: &SessionRequest) -> Result<Here, ConnectRefusal> {
+    async fn session_here(&self, session_request: &SessionRequest) -> Result<Here, ConnectRefusal> {
         let is_bound = self.admission.bind_account();
-        if wish.clean_start && !is_bound {
+        if session_request.clean_start && !is_bound {
             return Ok(None);
         }
-        let session = match self.held_or_kept(&wish.client_id).await {
+        let session = match self.held_or_kept(&session_request.client_id).await {
             Ok(session) => session,
             // Whoever begins anew is not kept out by a store that cannot be read.
-            Err(_) if wish.clean_start => None,
+            Err(_) if session_request.clean_start => None,
             Err(_) => return Err(ConnectRefusal::SessionsUnavailable),
         };
         let (serving, now) = (self.lease.serving(), self.lease.now());
         let here = session.and_then(|session| session.resumable(serving, now).map(|epoch| (session, epoch)));
-        if is_bound && here.as_ref().is_some_and(|(session, _)| session.username != wish.username) {
+        if is_bound && here.as_ref().is_some_and(|(session, _)| session.username != session_request.username) {
             return Err(ConnectRefusal::OtherAccount);
         }
-        Ok(here.filter(|(session, _)| !wish.clean_start && session.username == wish.username))
+        Ok(here.filter(|(session, _)| !session_request.clean_start && session.username == session_request.username))
     }
 
     /// The session that was served under the claim before this one, here or from another node: any other is out of date.
     async fn session_to_resume(
         self: &Arc<Self>,
-        wish: &SessionRequest,
+        session_request: &SessionRequest,
         Before { here, last, partition }: Before,
         granted: &ClaimGranted,
         turn: ConnectLock,
     ) -> Result<(ConnectLock, Option<Arc<ClientSession>>), ConnectRefusal> {
         let last = last.max(granted.displaced.map(|displaced| displaced.epoch));
         match (here, last) {
-            _ if wish.clean_start => {
-                self.discard_elsewhere(&wish.client_id, granted);
+            _ if session_request.clean_start => {
+                self.discard_elsewhere(&session_request.client_id, granted);
                 Ok((turn, None))
             }
             (Some((session, served_under)), last) if last.is_none_or(|last| last <= served_under) => {
                 Ok((turn, Some(session)))
             }
-            (here, Some(last)) => self.fetch_session(wish, here, (last, partition), granted, turn).await,
+            (here, Some(last)) => self.fetch_session(session_request, here, (last, partition), granted, turn).await,
             (_, None) => Ok((turn, None)),
         }
     }
@@ -372,8 +373,8 @@ struct Before {
     partition: PartitionId,
 }
 
-/// The displaced connection of this node is told at once; a displaced one elsewhere learns it from the store.
-fn tell_displaced(displaced: Option<Arc<Connection>>) {
+/// The displaced connection of this node is notified at once; a displaced one elsewhere learns it from the store.
+fn notify_displaced(displaced: Option<Arc<Connection>>) {
     if let Some(displaced) = displaced {
         displaced.claim_is_over();
         displaced.order(Order::Takeover);

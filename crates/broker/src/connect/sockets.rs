@@ -44,7 +44,7 @@ struct Place {
     ask: Arc<Notify>,
 }
 
-/// Tells sockets without a claim to close: the node drains, or its lease ran out.
+/// Signals sockets without a claim to close: the node drains, or its lease ran out.
 #[derive(Clone, Debug)]
 pub struct ClosingSignal(watch::Receiver<u64>);
 
@@ -183,7 +183,7 @@ impl Drop for OpenSocket {
 }
 
 impl ClosingSignal {
-    /// Only what is told from now on counts: a connection outlives the signal that ended those without a claim.
+    /// Only later signals count: a connection outlives the signal that ended those without a claim.
     pub fn forget_earlier(&mut self) {
         self.0.mark_unchanged();
     }

@@ -1,8 +1,8 @@
-//! Who missed events is told so, on `$events/gap`: all subscribers here when a feed kept no more what they were to get, and
-//! one alone when its own queue had no room.
+//! Missed events are reported on `$events/gap`: to all subscribers here when a feed no longer holds what they were to get, and
+//! to one alone when its own queue had no room.
 //!
-//! Members of shared subscriptions are not told: who would have got what is missing, nobody knows. What does not belong here:
-//! why a queue has no room, and how feeds are read.
+//! Members of shared subscriptions are not notified: it is unknown which would have received the events. What does not belong
+//! here: why a queue has no room, and how feeds are read.
 
 use crate::{Broker, client_session::ClientSession, events::event, publish::backpressure::Slow, subscriptions::Wanted};
 use parking_lot::Mutex;
@@ -10,12 +10,12 @@ use rollcall_contracts::{EventsGap, MissingEvents, NodeDelivery};
 use rollcall_session::Delivery;
 use std::{collections::BTreeSet, sync::Arc};
 
-/// Numbers of the sessions that missed events since they were last told so.
+/// Numbers of the sessions that missed events since they were last notified.
 #[derive(Debug, Default)]
 pub(crate) struct EventGaps(Mutex<BTreeSet<u64>>);
 
 impl Broker {
-    /// This part of a feed was not told to anybody here. Never waits.
+    /// Reports a part of a feed that was not delivered on this node. Never waits.
     pub fn events_missing(&self, missing: MissingEvents) {
         let message = Arc::new(event(EventsGap::TOPIC, self.events_gap(Some(missing))));
         self.deliver(&message, None, &NodeDelivery::plain(), &mut Slow::default());
@@ -33,8 +33,8 @@ impl Broker {
         }
     }
 
-    /// Tells those who missed events. Who still has no room is told next time.
-    pub(crate) fn tell_missed(&self) {
+    /// Notifies sessions that missed events. Those whose queue is still full are retried next time.
+    pub(crate) fn notify_missed(&self) {
         let missed = std::mem::take(&mut *self.event_gaps.0.lock());
         if missed.is_empty() {
             return;

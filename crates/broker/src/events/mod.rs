@@ -1,6 +1,6 @@
 //! Events under `$events/…`: to this node's subscribers, at the QoS that each asked for.
 //!
-//! What a partition's feed tells, every node learns by itself: [`Broker::deliver_event`] hands it to the subscribers here,
+//! Every node reads each feed entry itself: [`Broker::deliver_event`] hands it to the subscribers here,
 //! and of a shared subscription every node chooses the same member for the client that the event is about. What only the
 //! client's node knows, that a subscription came or went or a session ended, goes to the other nodes like a publish, in order, and by the same
 //! choice. What does not belong here: reading feeds, and what an event looks like.
@@ -25,7 +25,7 @@ use std::{
 };
 use tokio::{sync::mpsc, task::JoinSet};
 
-/// Events of this node's sessions that wait to be told; beyond it they count as dropped.
+/// Most session events that wait to be published; further ones count as dropped.
 const WAITING_MAX: usize = 4096;
 /// Most of them that other nodes have not answered for.
 const UNANSWERED_MAX: usize = 64;
@@ -35,11 +35,11 @@ pub type SubscribersEased = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Events of this node's sessions, in the order in which they came about.
 pub(crate) struct SessionEvents {
-    queue: mpsc::Sender<Told>,
-    waiting: Mutex<Option<mpsc::Receiver<Told>>>,
+    queue: mpsc::Sender<QueuedEvent>,
+    waiting: Mutex<Option<mpsc::Receiver<QueuedEvent>>>,
 }
 
-struct Told {
+struct QueuedEvent {
     about: ClientId,
     message: Arc<Message>,
 }
@@ -90,7 +90,7 @@ impl Broker {
         granted: Granted,
         user: &[(String, String)],
     ) {
-        self.tell(change.topic(), &connection.client_id, |at_ms| {
+        self.queue_event(change.topic(), &connection.client_id, |at_ms| {
             SessionEvent {
                 change,
                 client_id: &connection.client_id,
@@ -114,7 +114,7 @@ impl Broker {
         if subscriptions == 0 {
             return;
         }
-        self.tell(SessionEnded::TOPIC, &session.client_id, |at_ms| {
+        self.queue_event(SessionEnded::TOPIC, &session.client_id, |at_ms| {
             SessionEnded {
                 client_id: &session.client_id,
                 username: &session.username,
@@ -128,26 +128,26 @@ impl Broker {
     }
 
     /// A certificate was registered or rejected at a connect to this node. Never waits.
-    pub fn tell_certificate(&self, event: &CertificateEvent<'_>) {
+    pub fn publish_certificate_event(&self, event: &CertificateEvent<'_>) {
         let Ok(about) = ClientId::new(event.client_id) else { return };
-        self.tell(event.told.topic(), &about, |at_ms| event.to_json(&self.config.node_name, at_ms));
+        self.queue_event(event.outcome.topic(), &about, |at_ms| event.to_json(&self.config.node_name, at_ms));
     }
 
     /// Queues an event for whoever wants it, on any node; nothing is made of it where nobody does.
-    fn tell(&self, topic: &str, about: &ClientId, json: impl FnOnce(u64) -> String) {
+    fn queue_event(&self, topic: &str, about: &ClientId, json: impl FnOnce(u64) -> String) {
         let spread = self.peers.spread_about(topic, about);
         if spread.peers.is_empty() && !self.subscriptions.has_match(topic) {
             return;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let at_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-        let told = Told { about: about.clone(), message: Arc::new(event(topic, json(at_ms))) };
-        if self.session_events.queue.try_send(told).is_err() {
+        let queued = QueuedEvent { about: about.clone(), message: Arc::new(event(topic, json(at_ms))) };
+        if self.session_events.queue.try_send(queued).is_err() {
             self.metrics.dropped(DropReason::EventsFull);
         }
     }
 
-    /// Tells the events of this node's sessions, here and to the other nodes, for as long as it is polled. One caller at a
+    /// Publishes the events of this node's sessions, here and to the other nodes, for as long as it is polled. One caller at a
     /// time.
     pub async fn tell_session_events(self: Arc<Self>) {
         let Some(mut waiting) = self.session_events.waiting.lock().take() else { return };
@@ -155,9 +155,9 @@ impl Broker {
         loop {
             tokio::select! {
                 Some(_) = unanswered.join_next(), if !unanswered.is_empty() => {}
-                told = waiting.recv(), if unanswered.len() < UNANSWERED_MAX => {
-                    let Some(Told { about, message }) = told else { return };
-                    let charge = self.tell_session_event(&about, &message).await;
+                queued = waiting.recv(), if unanswered.len() < UNANSWERED_MAX => {
+                    let Some(QueuedEvent { about, message }) = queued else { return };
+                    let charge = self.publish_session_event(&about, &message).await;
                     if charge.nodes > 0 {
                         let broker = self.clone();
                         unanswered.spawn(async move {
@@ -171,7 +171,7 @@ impl Broker {
         }
     }
 
-    async fn tell_session_event(&self, about: &ClientId, message: &Arc<Message>) -> PendingAcks {
+    async fn publish_session_event(&self, about: &ClientId, message: &Arc<Message>) -> PendingAcks {
         let spread = self.peers.spread_about(&message.topic, about);
         let mut slow = Slow::of_all();
         let unserved = self.deliver(message, None, &spread.here, &mut slow).unserved;

@@ -1,4 +1,4 @@
-//! `$SYS/broker/…`: what this node tells about itself, under the field's usual names, few and cheap.
+//! `$SYS/broker/…`: what this node publishes about itself, under the field's usual names, few and cheap.
 //!
 //! Nothing is stored: the values are made when somebody subscribes, as if they were retained, and anew each time
 //! [`Broker::publish_system_topics`] is called, for those that subscribe to them here.

@@ -4,15 +4,15 @@
 //! the others know of both. The steps, once the claim is granted:
 //!
 //! 1. The other nodes are asked who has the client's session (`locate.rs`). That node ends the connection, if it is
-//!    still there, and tells the subscriptions. The session goes on taking messages there.
-//! 2. A session subscribed to the same collects messages here, and the other nodes are told: from then on what they accept
+//!    still there, and returns the subscriptions. The session goes on taking messages there.
+//! 2. A session subscribed to the same collects messages here, and the other nodes are notified: from then on what they accept
 //!    comes here as well. A node that says nothing is not waited for long: it is dead, or cannot reach this one.
 //! 3. Every other publisher's node, and this one, waits until the old node has taken what was queued for it. So what
 //!    passed here before step 2 is in the session there, and a publish is acknowledged only when all nodes that it goes to
-//!    took it. Client events, which each node reads at its own pace, are waited for there up to where they are told here.
-//! 4. The old node tells all that is in the session; what was collected here comes behind. It does so only while it holds its
+//!    took it. Client events, which each node reads at its own pace, are waited for there up to where they are delivered here.
+//! 4. The old node sends all that is in the session; what was collected here comes behind. It does so only while it holds its
 //!    lease: once it is counted out, nobody waits for it in step 3.
-//! 5. The old node is told that the session goes on here, and forgets it. Until then it is there.
+//! 5. The old node is notified that the session goes on here, and forgets it. Until then it is there.
 //!
 //! A message that came to both nodes between steps 2 and 4 reaches the client twice with QoS 1. With QoS 2 it is known by its
 //! number and delivered once.
@@ -56,14 +56,14 @@ const KNOWN_WITHIN: Duration = Duration::from_millis(2500);
 const FLUSH_WITHIN: Duration = Duration::from_millis(1000);
 /// Times that a silent node is asked for that.
 const FLUSHES_ASKED: u32 = 3;
-/// So long a CONNECT waits for the old node to forget the session; it is told on after that.
+/// How long a CONNECT waits for the old node to forget the session; retries continue in the background.
 const CONFIRMED_WITHIN: Duration = Duration::from_millis(250);
-/// Times that the old node is told, with a pause after each. One that never hears it keeps the session until its time is
+/// Attempts to notify the old node, with a pause after each. One that never hears it keeps the session until its time is
 /// over, and nobody asks for it.
 const CONFIRMED_TIMES: usize = 60;
 /// See [`CONFIRMED_TIMES`].
 const CONFIRM_PAUSE: Duration = Duration::from_millis(1000);
-/// Sessions under way beyond which nobody is told to discard one.
+/// With more handovers under way, no discard requests are sent.
 const HANDOVERS_MAX: usize = 4096;
 
 /// A session of this node that the client may go on with, unless another node has a later one.
@@ -94,16 +94,16 @@ impl Broker {
     /// has it. The turn comes back with it.
     pub(crate) async fn fetch_session(
         self: &Arc<Self>,
-        wish: &SessionRequest,
+        session_request: &SessionRequest,
         here: Here,
         (last, partition): (Epoch, PartitionId),
         granted: &ClaimGranted,
         turn: ConnectLock,
     ) -> Result<(ConnectLock, Option<Arc<ClientSession>>), ConnectRefusal> {
         let sought = Sought {
-            client_id: wish.client_id.clone(),
-            username: wish.username.clone(),
-            is_kept: wish.terms.session_expiry_s > 0,
+            client_id: session_request.client_id.clone(),
+            username: session_request.username.clone(),
+            is_kept: session_request.terms.session_expiry_s > 0,
             last,
             partition,
             to: granted.epoch,
@@ -171,7 +171,7 @@ impl Broker {
         let wants_events = subscriptions.iter().any(|one| is_of_events(&one.filter));
         self.subscriptions.add_moved(&session, subscriptions);
         self.known_elsewhere().await?;
-        // Told of here from now on, so it must come from there up to these.
+        // Later events are delivered here, so the old node must deliver up to these positions.
         let events = self.event_progress.as_ref().filter(|_| wants_events).map(|progress| progress.begun());
         flush_all(&**links, node).await?;
         let copied = match stays {
@@ -216,8 +216,7 @@ impl Broker {
         Err(SessionsUnavailable)
     }
 
-    /// The old node may forget the session. It is told until it has heard, or is counted out; the CONNECT waits but for a
-    /// moment.
+    /// Lets the old node forget the session. Retries until it acknowledges or is retired; the CONNECT waits only briefly.
     async fn confirm(&self, links: Arc<dyn SessionLinks>, node: NodeId, sought: &Sought) {
         let request = Request::Confirm { client_id: sought.client_id.as_str().to_owned(), to: sought.to };
         let confirming = self.handovers.spawn(async move {

@@ -152,7 +152,7 @@ impl Broker {
     }
 
     /// Before anything is claimed: a node that cannot be asked may have the client's session, and none of the others has it.
-    /// A claim would tell everybody that the client is here, and then that it is not.
+    /// A claim would report the client online, and then offline again.
     pub(crate) async fn may_be_out_of_reach(&self, client_id: &ClientId) -> bool {
         let Some(links) = self.session_links.as_ref() else { return false };
         if links.others().into_iter().all(|node| links.is_reached(node)) {

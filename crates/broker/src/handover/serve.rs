@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Longest wait for the verdicts of what a client published before it left.
 const SETTLED_WITHIN: Duration = Duration::from_millis(500);
-/// Longest wait for client events that are told on the new node already. Both together are less than that node waits.
+/// Longest wait for client events that are delivered on the new node already. Both together are less than that node waits.
 const EVENTS_WITHIN: Duration = Duration::from_millis(750);
 /// Pause before verdicts are looked for again.
 const PAUSE: Duration = Duration::from_millis(10);

@@ -2,8 +2,8 @@
 //!
 //! A session is pressed while a connection serves it and its queue is over half of a limit. Whoever publishes to it at
 //! QoS 1 or 2 is acknowledged later, which slows the publisher down before the queue is full. Nothing else waits: the
-//! message is in the queue, or counted as dropped, before the wait begins. Who tells client events waits longer for a client
-//! that takes nothing: nobody else waits for it, and what a subscriber has missed it has to read elsewhere. What does not
+//! message is in the queue, or counted as dropped, before the wait begins. The publisher of client events waits longer for a
+//! client that takes nothing: nobody else waits for it, and what a subscriber has missed it has to read elsewhere. What does not
 //! belong here: the queue and its limits, and the order of acknowledgements.
 
 use crate::metrics::Metrics;
@@ -33,7 +33,7 @@ const WAITED_FOR_MAX: usize = 16;
 /// The time in which one session is pressed, from the first message that finds it so until it is eased.
 #[derive(Debug)]
 pub(crate) struct Spell {
-    /// The limits that tell when it is eased.
+    /// The limits that decide when it is eased.
     pub(crate) limits: QueueLimits,
     /// Messages of QoS 0 count, too.
     pub(crate) of_all: bool,
@@ -125,7 +125,7 @@ impl Slow {
         Slow { of_all: true, ..Slow::default() }
     }
 
-    /// What a delivery of this QoS is to tell of the session that takes it.
+    /// What a delivery of this QoS reports about the session that takes it.
     pub(crate) fn asks(&self, qos: QoS) -> Asked {
         match qos {
             _ if self.of_all => Asked::PressureOfAll,
@@ -163,7 +163,7 @@ impl Slow {
         (!self.is_none()).then(|| WAIT_MAX * self.pressure / 1000 * self.pressure / 1000)
     }
 
-    /// The wait of a publisher on this node, or of who tells an event, which begins now: until each session is eased or
+    /// The wait of a publisher on this node, or of an event, which begins now: until each session is eased or
     /// stuck, and no longer than [`WAIT_MAX`].
     pub(crate) fn wait_here(
         self,

@@ -1,4 +1,4 @@
-//! The wait of MQTT 3 clients that are over a rate. They cannot be told so, and are not read from until there is room.
+//! The wait of MQTT 3 clients that are over a rate. They cannot be notified, and are not read from until there is room.
 //!
 //! All that wait for the same rate stand in one line, and only the first of them asks the limiter: it gets what comes next,
 //! however many wait, and nobody asks in vain. What is not taken meanwhile is not lost, since a limiter saves up a little.
@@ -25,19 +25,19 @@ impl Broker {
     /// Waits until there is room for a message that [`Broker::publish`] refused with this wait, and takes it: the message
     /// may then be handed on with [`Broker::publish_again`]. Whoever gives up waiting loses nothing.
     pub async fn room_to_publish(self: Arc<Self>, from: Arc<Connection>, retry_after_ms: u64) {
-        let mut told_ms = Some(retry_after_ms);
+        let mut first_wait_ms = Some(retry_after_ms);
         loop {
             let taken = from.rate.lock().take(self.config.client_messages_per_second, self.lease.now());
             match taken {
                 Ok(()) => break,
                 Err(wait_ms) => {
                     sleep(Duration::from_millis(wait_ms)).await;
-                    told_ms = None;
+                    first_wait_ms = None;
                 }
             }
         }
         let admission = &self.admission;
-        in_line(&self.lines.messages, told_ms, || admission.charge(1), || admission.owe(1)).await;
+        in_line(&self.lines.messages, first_wait_ms, || admission.charge(1), || admission.owe(1)).await;
     }
 
     /// The same for an UNSUBSCRIBE that [`Broker::unsubscribe`] refused, which then goes on with
@@ -48,17 +48,17 @@ impl Broker {
     }
 }
 
-/// Waits for the head of the line, and then until `charge` succeeds. Whoever finds nobody there was told just now how long
-/// it takes, and does not ask before.
+/// Waits for the head of the line, then until `charge` succeeds. If the line is empty, the caller's fresh retry delay is waited
+/// out first.
 async fn in_line(
     line: &Mutex<()>,
-    told_ms: Option<u64>,
+    first_wait_ms: Option<u64>,
     charge: impl Fn() -> Result<(), QueryRefusal>,
     owe: impl Fn(),
 ) {
     let _first = match line.try_lock() {
         Ok(first) => {
-            if let Some(wait_ms) = told_ms {
+            if let Some(wait_ms) = first_wait_ms {
                 sleep(Duration::from_millis(wait_ms)).await;
             }
             first

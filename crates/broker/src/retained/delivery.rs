@@ -70,7 +70,7 @@ pub(crate) struct RetainedRequest {
     /// When the client last got something, or could have; at first the SUBACK.
     progress: Instant,
     pause: Duration,
-    _seat: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// What follows a page, or the attempt to read one.
@@ -112,7 +112,7 @@ impl RetainedRequest {
             expects_live: None,
             progress: Instant::now(),
             pause: PAUSE,
-            _seat: permit,
+            _permit: permit,
         }
     }
 
@@ -148,14 +148,14 @@ impl Broker {
         let mut scheduler = Scheduler::default();
         loop {
             while scheduler.reading.len() < AT_ONCE_MAX
-                && let Some(wish) = scheduler.ready.pop_front()
+                && let Some(request) = scheduler.ready.pop_front()
             {
-                scheduler.reading.spawn(self.clone().serve_page(wish));
+                scheduler.reading.spawn(self.clone().serve_page(request));
             }
             let released_at = scheduler.held_back.front().map(|(at, _)| *at);
             tokio::select! {
                 asked = waiting.recv() => match asked {
-                    Some(Asked::RetainedRequest(wish)) => self.take_wish(&mut scheduler, wish),
+                    Some(Asked::RetainedRequest(request)) => self.schedule_request(&mut scheduler, request),
                     Some(Asked::HeldBack(connection)) => {
                         scheduler.held_back.push_back((Instant::now() + HELD_BACK_MAX, connection));
                         if scheduler.held_back.len() > HELD_BACK_SESSIONS_MAX {
@@ -165,29 +165,31 @@ impl Broker {
                     None => return,
                 },
                 Some(after) = scheduler.reading.join_next(), if !scheduler.reading.is_empty() => match after {
-                    Ok(After::Again(wish)) => scheduler.ready.push_back(wish),
-                    Ok(After::Rest(wish)) => {
-                        scheduler.resting.spawn(self.clone().rest(wish));
+                    Ok(After::Again(request)) => scheduler.ready.push_back(request),
+                    Ok(After::Rest(request)) => {
+                        scheduler.resting.spawn(self.clone().rest(request));
                     }
-                    Ok(After::Over(wish)) => self.next_of_connection(&mut scheduler, &wish),
+                    Ok(After::Over(request)) => self.next_of_connection(&mut scheduler, &request),
                     Err(_panicked) => {}
                 },
-                Some(wish) = scheduler.resting.join_next(), if !scheduler.resting.is_empty() => scheduler.ready.extend(wish),
+                Some(request) = scheduler.resting.join_next(), if !scheduler.resting.is_empty() => {
+                    scheduler.ready.extend(request);
+                }
                 () = passed(released_at) => self.release_first(&mut scheduler, HELD_BACK_MAX),
             }
         }
     }
 
-    fn take_wish(&self, scheduler: &mut Scheduler, wish: Box<RetainedRequest>) {
-        match scheduler.behind.get_mut(&wish.connection.number) {
+    fn schedule_request(&self, scheduler: &mut Scheduler, request: Box<RetainedRequest>) {
+        match scheduler.behind.get_mut(&request.connection.number) {
             Some(behind) if behind.len() >= OF_CONNECTION_MAX => {
                 self.metrics.dropped(DropReason::RetainedUnavailable);
-                self.let_go(&wish.connection);
+                self.let_go(&request.connection);
             }
-            Some(behind) => behind.push_back(wish),
+            Some(behind) => behind.push_back(request),
             None => {
-                scheduler.behind.insert(wish.connection.number, VecDeque::new());
-                scheduler.ready.push_back(wish);
+                scheduler.behind.insert(request.connection.number, VecDeque::new());
+                scheduler.ready.push_back(request);
             }
         }
     }
@@ -215,90 +217,90 @@ impl Broker {
         (0..dropped).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
     }
 
-    async fn serve_page(self: Arc<Self>, wish: Box<RetainedRequest>) -> After {
-        let Some(store) = self.retained.store.as_ref() else { return After::Over(wish) };
-        let session = wish.connection.session.clone();
-        if wish.is_over() {
+    async fn serve_page(self: Arc<Self>, request: Box<RetainedRequest>) -> After {
+        let Some(store) = self.retained.store.as_ref() else { return After::Over(request) };
+        let session = request.connection.session.clone();
+        if request.is_over() {
             session.end_reading();
-            return After::Over(wish);
+            return After::Over(request);
         }
-        if !self.has_room_for_retained(&wish) {
-            return self.rest_or_give_up(wish);
+        if !self.has_room_for_retained(&request) {
+            return self.rest_or_give_up(request);
         }
         session.read_retained();
-        let after = match timeout(READ_WITHIN, store.matching(&wish.filter, wish.next.clone())).await {
-            Ok(Ok(page)) => self.queue_page(page, wish),
+        let after = match timeout(READ_WITHIN, store.matching(&request.filter, request.next.clone())).await {
+            Ok(Ok(page)) => self.queue_page(page, request),
             Ok(Err(error)) => {
                 tracing::debug!(%error, "retained messages cannot be read now");
-                self.rest_or_give_up(wish)
+                self.rest_or_give_up(request)
             }
-            Err(_elapsed) => self.rest_or_give_up(wish),
+            Err(_elapsed) => self.rest_or_give_up(request),
         };
         // One that may come live is known by its topic until the page is read again.
-        if !matches!(&after, After::Rest(wish) if wish.expects_live.is_some()) {
+        if !matches!(&after, After::Rest(request) if request.expects_live.is_some()) {
             session.end_reading();
         }
         after
     }
 
-    fn queue_page(&self, page: RetainedPage, mut wish: Box<RetainedRequest>) -> After {
+    fn queue_page(&self, page: RetainedPage, mut request: Box<RetainedRequest>) -> After {
         if page.messages.is_empty() {
-            wish.progresses();
+            request.progresses();
         }
         let mut recent = page.recent.into_iter().peekable();
         let mut last = None;
         for (place, message) in page.messages.into_iter().enumerate() {
             let kept_ago = recent.next_if(|(recent, _)| *recent == place).map(|(_, ago)| ago);
             let message = Arc::new(message);
-            match self.queue_retained(&mut wish, &message, kept_ago) {
+            match self.queue_retained(&mut request, &message, kept_ago) {
                 Ok(true) => {
-                    wish.progresses();
+                    request.progresses();
                     last = Some(message);
                 }
                 Ok(false) => {
                     if let Some(last) = last {
-                        wish.next = RetainedPlace::behind(wish.next.partition, &last.topic);
+                        request.next = RetainedPlace::behind(request.next.partition, &last.topic);
                     }
-                    return After::Rest(wish);
+                    return After::Rest(request);
                 }
-                Err(Over) => return After::Over(wish),
+                Err(Over) => return After::Over(request),
             }
         }
         match page.next {
             Some(next) => {
-                wish.next = next;
-                After::Again(wish)
+                request.next = next;
+                After::Again(request)
             }
-            None => After::Over(wish),
+            None => After::Over(request),
         }
     }
 
     /// False when there is no room for the message now, or it may come live.
     fn queue_retained(
         &self,
-        wish: &mut RetainedRequest,
+        request: &mut RetainedRequest,
         message: &Arc<Message>,
         kept_ago: Option<Duration>,
     ) -> Result<bool, Over> {
-        if !self.has_room_for_retained(wish) {
+        if !self.has_room_for_retained(request) {
             return Ok(false);
         }
         if let Some(kept_ago) = kept_ago {
-            if wish.connection.session.is_overtaken(&message.topic) {
+            if request.connection.session.is_overtaken(&message.topic) {
                 return Ok(true);
             }
-            if wish.expects_live(kept_ago) {
+            if request.expects_live(kept_ago) {
                 return Ok(false);
             }
         }
-        let (qos, now) = (wish.qos.min(message.qos), self.lease.now());
+        let (qos, now) = (request.qos.min(message.qos), self.lease.now());
         if !self.charge_delivery(qos) {
             return Ok(true);
         }
-        let session = &wish.connection.session;
+        let session = &request.connection.session;
         let delivery = Delivery {
             retain: true,
-            subscription_ids: wish.subscription_id.into_iter().collect(),
+            subscription_ids: request.subscription_id.into_iter().collect(),
             kept: session.is_heavy().then(|| self.memory.weigh(message).keep()),
             ..Delivery::new(message.clone(), qos, now)
         };
@@ -312,26 +314,26 @@ impl Broker {
         })
     }
 
-    fn has_room_for_retained(&self, wish: &RetainedRequest) -> bool {
-        let session = &wish.connection.session;
+    fn has_room_for_retained(&self, request: &RetainedRequest) -> bool {
+        let session = &request.connection.session;
         session.has_room_for_retained(self.queue_limits()) && !(session.is_heavy() && self.is_memory_full())
     }
 
-    fn rest_or_give_up(&self, wish: Box<RetainedRequest>) -> After {
-        if wish.is_given_up() {
+    fn rest_or_give_up(&self, request: Box<RetainedRequest>) -> After {
+        if request.is_given_up() {
             self.metrics.dropped(DropReason::RetainedUnavailable);
-            return After::Over(wish);
+            return After::Over(request);
         }
-        After::Rest(wish)
+        After::Rest(request)
     }
 
     /// Returns when it is worth another try.
-    async fn rest(self: Arc<Self>, mut wish: Box<RetainedRequest>) -> Box<RetainedRequest> {
+    async fn rest(self: Arc<Self>, mut request: Box<RetainedRequest>) -> Box<RetainedRequest> {
         loop {
-            sleep(wish.pause).await;
-            wish.pause = (2 * wish.pause).min(PAUSE_MAX);
-            if self.has_room_for_retained(&wish) || wish.is_over() || wish.is_given_up() {
-                return wish;
+            sleep(request.pause).await;
+            request.pause = (2 * request.pause).min(PAUSE_MAX);
+            if self.has_room_for_retained(&request) || request.is_over() || request.is_given_up() {
+                return request;
             }
         }
     }

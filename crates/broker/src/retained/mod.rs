@@ -1,6 +1,6 @@
 //! Retained messages: kept in the cluster's store when a client publishes with RETAIN, and sent to whoever subscribes.
 //!
-//! A new subscription leaves a wish in a bounded queue, and live messages wait behind what it is to get, for a moment
+//! A new subscription leaves a request in a bounded queue, and live messages wait behind what it is to get, for a moment
 //! (`held_back.rs`). Who serves it is `delivery.rs`.
 
 pub(crate) mod delivery;
@@ -21,7 +21,7 @@ use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
 use tokio::sync::{Semaphore, mpsc};
 
 /// Most subscriptions that wait for their retained messages; beyond it they are counted and get none.
-const WISHES_MAX: usize = 262_144;
+const REQUESTS_MAX: usize = 262_144;
 
 /// The store, and who waits for it.
 pub(crate) struct Retained {
@@ -34,8 +34,8 @@ pub(crate) struct Retained {
 
 impl Retained {
     pub(crate) fn new(store: Option<Arc<dyn RetainedStore>>) -> Self {
-        let (asked, waiting) = mpsc::channel(WISHES_MAX);
-        let permits = Arc::new(Semaphore::new(WISHES_MAX));
+        let (asked, waiting) = mpsc::channel(REQUESTS_MAX);
+        let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
         Retained { store, permits, asked, waiting: Mutex::new(Some(waiting)) }
     }
 }
@@ -74,9 +74,11 @@ impl Broker {
             }
             self.hold_back(connection);
             let permit = self.retained.permits.clone().try_acquire_owned().ok();
-            let wish =
+            let request =
                 permit.map(|permit| RetainedRequest::new(connection.clone(), permit, filter, qos, subscription_id));
-            if wish.is_none_or(|wish| self.retained.asked.try_send(Asked::RetainedRequest(Box::new(wish))).is_err()) {
+            if request
+                .is_none_or(|request| self.retained.asked.try_send(Asked::RetainedRequest(Box::new(request))).is_err())
+            {
                 self.metrics.dropped(DropReason::RetainedUnavailable);
                 self.let_go(connection);
             }
@@ -104,7 +106,7 @@ impl Broker {
     /// is to be retained, and that finds members of shared subscriptions for it.
     pub fn will_due(&self, client_id: &ClientId, message: &Arc<Message>, for_all: bool) {
         let client_hash = hash_of_client(client_id.as_str());
-        // Every node tells it by itself, and a client has one will at a time.
+        // Every node delivers it by itself, and a client has one will at a time.
         let id = client_hash.max(1);
         if !for_all {
             self.deliver(message, None, &NodeDelivery { id, ..NodeDelivery::plain() }, &mut Slow::default());

@@ -1,4 +1,4 @@
-//! What the partitions' feeds tell of claims, on whichever node: a session that is here belongs to the last claim of its
+//! Claims read from the partitions' feeds, of any node: a session that is here belongs to the last claim of its
 //! client, also where that claim served nobody, since its CONNECT was given up, or refused, or its node died. So whoever
 //! looks for the session by the last claim on record finds it.
 //!
@@ -15,12 +15,12 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-/// Longest wait for the feed to tell a claim that is committed. Less than a node that asks waits for the answer.
-const TOLD_WITHIN: Duration = Duration::from_millis(1000);
+/// Longest wait for the feed to deliver a claim that is committed. Less than a node that asks waits for the answer.
+const CLAIM_SEEN_WITHIN: Duration = Duration::from_millis(1000);
 /// Pause before it is looked again.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// How far the feeds have told, and whose sessions are on their way here.
+/// How far the feeds were read, and whose sessions are on their way here.
 #[derive(Debug, Default)]
 pub(crate) struct ClaimUpdates {
     /// The last claim of each partition that had one since this node follows it.
@@ -44,7 +44,7 @@ impl ClaimUpdates {
 }
 
 impl Broker {
-    /// The feed of a partition tells this; only claims matter. To be called in the order of the feed. Never blocks.
+    /// Handles a feed entry; only claims matter. Call in feed order. Never blocks.
     pub fn claim_told(&self, partition: PartitionId, entry: &FeedEntry) {
         if entry.transition != Transition::Connected {
             return;
@@ -65,10 +65,10 @@ impl Broker {
         self.registry.session(client_id).or_else(|| self.sessions.at_hand(client_id).map(|kept| kept.0))
     }
 
-    /// Waits, not for long, until this node knows what became of a claim: the feed has told it, and no session comes here for
-    /// it any more. False when that takes too long.
+    /// Waits, not for long, until this node knows what became of a claim: the feed has delivered it, and no session comes here
+    /// for it any more. False when that takes too long.
     pub(crate) async fn knows_claim(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
-        let until = Instant::now() + TOLD_WITHIN;
+        let until = Instant::now() + CLAIM_SEEN_WITHIN;
         while !self.claim_updates.is_settled(partition, client_id, epoch) {
             if Instant::now() >= until {
                 return false;

@@ -62,22 +62,22 @@ impl Broker {
     /// when it was there.
     pub(crate) fn session_for(
         &self,
-        wish: SessionRequest,
+        request: SessionRequest,
         resume: Option<Arc<ClientSession>>,
         connection: u64,
         served: Served,
     ) -> (Arc<ClientSession>, bool) {
         let now = self.lease.now();
         if let Some(session) = resume
-            && self.resume(&session, wish.terms, connection, served)
+            && self.resume(&session, request.terms, connection, served)
         {
-            session.set_identity(wish.identity);
+            session.set_identity(request.identity);
             return (session, true);
         }
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let session = Arc::new(ClientSession::new(number, wish.client_id, wish.username));
-        session.attach(connection, served, wish.terms, now);
-        session.set_identity(wish.identity);
+        let session = Arc::new(ClientSession::new(number, request.client_id, request.username));
+        session.attach(connection, served, request.terms, now);
+        session.set_identity(request.identity);
         let held = self.registry.put_session(&session);
         let kept = self.sessions.discard(&session.client_id).map(|kept| kept.0);
         for earlier in held.into_iter().chain(kept) {

@@ -54,7 +54,7 @@ pub struct SessionsUnavailable;
 #[async_trait]
 pub trait SessionStore: Send + Sync + 'static {
     /// Keeps a session until then, or keeps one longer that is there. Gives back the client's other one, which ends.
-    /// Never waits: a connection has ended, and nobody is there to be told.
+    /// Never waits: a connection has ended, and no client awaits the result.
     ///
     /// # Errors
     /// When it cannot be kept. Nothing has changed.
@@ -64,10 +64,10 @@ pub trait SessionStore: Send + Sync + 'static {
     /// that the client went to.
     ///
     /// # Errors
-    /// When that cannot be known now. The client is told so (0x88), and never gets an empty session instead.
+    /// When that cannot be known now. The client is refused (0x88), and never gets an empty session instead.
     async fn find(&self, client_id: &ClientId) -> Result<Option<DetachedSession>, SessionsUnavailable>;
 
-    /// The same, if the answer is at hand. Never waits; `None` tells nothing. Where later claims of the client cannot be noted
+    /// The same, if the answer is at hand. Never waits; `None` is inconclusive. Where later claims of the client cannot be noted
     /// at its session, it is lost to a client whose CONNECT on another node fails.
     fn at_hand(&self, _client_id: &ClientId) -> Option<DetachedSession> {
         None

@@ -44,7 +44,7 @@ impl fmt::Debug for LaterAnswers {
 
 impl Broker {
     /// Holds the answers back until the other nodes know of what is granted. A filter that was there before counts as
-    /// well: what told them of it may still be on its way.
+    /// well: its announcement may still be on its way.
     pub(crate) fn announced(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
@@ -66,7 +66,7 @@ impl Broker {
         })))
     }
 
-    /// Not every node could be told: what is new goes, and nothing is granted.
+    /// Rolls back when the announcement did not reach every node: new filters are removed and nothing is granted.
     fn take_back(
         &self,
         connection: &Connection,

@@ -1,5 +1,5 @@
 //! Who wants which messages, on this node and on all: pages in the order of filters, put together from those of each
-//! node. What nodes tell each other of their routes would not do: it names no members, and a node that has just started
+//! node. Route announcements would not do: they name no members, and a node that has just started
 //! knows nothing of the others.
 
 use crate::{
@@ -28,9 +28,9 @@ impl Broker {
         with_members: bool,
     ) -> (Vec<InterestHere>, bool) {
         let most = usize::try_from(most).unwrap_or(usize::MAX).clamp(1, INTERESTS_PER_PAGE_MAX);
-        let told = self.subscriptions.told(prefix, after, most + 1);
-        let (mut interests, mut bytes, all) = (Vec::new(), 0, told.len());
-        for (filter, subscriptions) in told.into_iter().take(most) {
+        let announced_routes = self.subscriptions.announced_routes(prefix, after, most + 1);
+        let (mut interests, mut bytes, all) = (Vec::new(), 0, announced_routes.len());
+        for (filter, subscriptions) in announced_routes.into_iter().take(most) {
             let members = match with_members && split_shared(&filter).is_some() {
                 true => self.members_here(&filter),
                 false => Vec::new(),
@@ -61,7 +61,7 @@ impl Broker {
 #[derive(Default)]
 struct Gathered {
     by_filter: BTreeMap<String, Vec<InterestAt>>,
-    /// Beyond this not every node has told what it has.
+    /// Beyond this filter, some node's list is incomplete.
     horizon: Option<String>,
 }
 
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_ends_where_a_node_has_not_told_more() {
+    fn a_page_ends_where_a_node_has_not_listed_more() {
         let mut gathered = Gathered::default();
         gathered.add(None, here(&["a", "c"]), true);
         gathered.add(Some(NodeId(2)), here(&["a", "b", "d"]), false);

@@ -31,7 +31,7 @@ pub(crate) struct Subscriptions {
     routes: Routes,
 }
 
-/// Who tells the other nodes. Called under the lock of what changes, so that the order is one.
+/// Announces routes to the other nodes. Called under the subscription lock, to keep changes in order.
 #[derive(Default)]
 struct Routes(Option<Arc<dyn RouteBoard>>);
 
@@ -109,7 +109,7 @@ impl Subscriptions {
         let mut inner = self.inner.write();
         let removed = !session.is_held() && inner.remove(session, filter);
         if removed {
-            self.routes.tell(&inner.groups, filter, false);
+            self.routes.announce_change(&inner.groups, filter, false);
         }
         removed
     }
@@ -153,7 +153,7 @@ impl Subscriptions {
         }
         let is_new = inner.add(session, filter, options);
         if is_new {
-            self.routes.tell(&inner.groups, filter, true);
+            self.routes.announce_change(&inner.groups, filter, true);
         }
         Ok(is_new)
     }
@@ -165,7 +165,7 @@ impl Subscriptions {
         let held = connection.session.is_held_by(connection.number);
         let granted = inner.granted(&connection.session, filter).filter(|_| held)?;
         inner.remove(&connection.session, filter);
-        self.routes.tell(&inner.groups, filter, false);
+        self.routes.announce_change(&inner.groups, filter, false);
         Some(granted)
     }
 
@@ -192,7 +192,7 @@ impl Subscriptions {
                 subscription_id: one.subscription_id,
             };
             if inner.add(session, &one.filter, options) {
-                self.routes.tell(&inner.groups, &one.filter, true);
+                self.routes.announce_change(&inner.groups, &one.filter, true);
             }
         }
     }
@@ -205,7 +205,7 @@ impl Subscriptions {
         // Not side by side with another change of the same groups.
         let inner = self.inner.write();
         for group in inner.groups.filters_of(session.number) {
-            self.routes.tell(&inner.groups, group, true);
+            self.routes.announce_change(&inner.groups, group, true);
         }
     }
 
@@ -223,13 +223,13 @@ impl Subscriptions {
         let mut inner = self.inner.write();
         let plain: Vec<String> = inner.table.filters_of(&subscriber).collect();
         for filter in &plain {
-            self.routes.tell(&inner.groups, filter, false);
+            self.routes.announce_change(&inner.groups, filter, false);
         }
         inner.table.remove_all(&subscriber);
         let shared = inner.groups.filters_of(session.number).to_vec();
         for filter in &shared {
             if inner.remove(session, filter) {
-                self.routes.tell(&inner.groups, filter, false);
+                self.routes.announce_change(&inner.groups, filter, false);
             }
         }
         plain.len() + shared.len()
@@ -293,8 +293,8 @@ impl Subscriptions {
         found
     }
 
-    /// What the other nodes are told of, page by page.
-    pub(crate) fn told(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
+    /// One page of the routes announced to the other nodes.
+    pub(crate) fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
         self.routes.0.as_ref().map(|routes| routes.told(prefix, after, most)).unwrap_or_default()
     }
 
@@ -331,8 +331,8 @@ impl Options {
 }
 
 impl Routes {
-    /// A subscription came or went. Of a shared one the members are told as they are now.
-    fn tell(&self, groups: &Groups, filter: &str, added: bool) {
+    /// For a shared subscription the current members are announced, not the change.
+    fn announce_change(&self, groups: &Groups, filter: &str, added: bool) {
         let Some(routes) = self.0.as_ref() else { return };
         if split_shared(filter).is_some() {
             let (count, away) = groups.members(filter);

@@ -1,5 +1,5 @@
-//! Subscribing and unsubscribing: what a client asks for is judged, kept, told, and answered. What is kept, and who wants a
-//! message, is in `mod.rs`.
+//! Subscribing and unsubscribing: what a client asks for is authorised, stored, announced, and answered. What is kept, and who
+//! wants a message, is in `mod.rs`.
 
 use crate::{
     Broker, Connection, Subscribed,
@@ -90,7 +90,7 @@ impl Broker {
         answers
     }
 
-    /// Takes one subscription away and tells so; false when there was none.
+    /// Removes one subscription and reports it; false if there was none.
     pub(crate) fn take_subscription(&self, connection: &Connection, filter: &str, user: &[(String, String)]) -> bool {
         let removed = self.subscriptions.remove(connection, filter);
         if let Some(granted) = removed {

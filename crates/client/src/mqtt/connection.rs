@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connack_of_mqtt_5_is_read_with_its_words_and_tells_whether_to_try_again() {
+    async fn a_connack_of_mqtt_5_is_read_with_its_words_and_says_whether_to_try_again() {
         let long = [&[0x20, 0x8c, 0x01, 0, 0x89, 0x88, 0x01][..], &[0x1f, 0, 133], &[b'x'; 133]].concat();
         for (answer, refused) in [
             (long, Some(("connack_137", true))),
@@ -336,8 +336,8 @@ mod tests {
             .await;
             let connect = Connect { version: Version::V5, level: 5, ..connect() };
             let opened = MqttConnection::open(server.address, None, &connect, soon()).await;
-            let told = opened.as_ref().err().map(|error| (error.name(), error.may_pass()));
-            assert_eq!(told, refused.map(|(name, may_pass)| (name.to_owned(), may_pass)));
+            let actual = opened.as_ref().err().map(|error| (error.name(), error.may_pass()));
+            assert_eq!(actual, refused.map(|(name, may_pass)| (name.to_owned(), may_pass)));
         }
     }
 

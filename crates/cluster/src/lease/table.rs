@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// are of this node's boot clock.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct LeaseTable {
-    /// Silences that the log tells of.
+    /// Silences recorded in the log.
     silent: BTreeMap<NodeId, Silent>,
     leading: Option<Leading>,
 }
@@ -129,7 +129,7 @@ impl LeaseTable {
         }
     }
 
-    /// Looks at the silences that the state tells of, whoever leads; and, where this node does, at all incarnations that are
+    /// Looks at the silences that the state records, whoever leads; and, where this node does, at all incarnations that are
     /// registered and not retired, and at the lease. Returns what is to be proposed, again at every look until the state
     /// shows it.
     ///
@@ -159,7 +159,7 @@ impl LeaseTable {
             if known.incarnation == incarnation {
                 let owner = Owner { node, incarnation };
                 let noted = self.silent.get(&node);
-                // Nothing was acknowledged since, neither by this leader nor, where the log tells of a silence, by any other.
+                // Nothing was acknowledged since, neither by this leader nor, where the log records a silence, by any other.
                 let since = noted.map_or(known.at, |silent| silent.since.min(known.at));
                 let silent_ms = now.since(since);
                 known.over |= silent_ms >= terms.retire_after_ms();
@@ -203,7 +203,7 @@ impl LeaseTable {
     }
 
     /// Another node says since when a silence lasts: it may have met the entry earlier.
-    pub fn told(&mut self, node: NodeId, silent: Silent) {
+    pub fn record_silence(&mut self, node: NodeId, silent: Silent) {
         if let Some(known) = self.silent.get_mut(&node)
             && (known.incarnation, known.number) == (silent.incarnation, silent.number)
         {
@@ -211,15 +211,15 @@ impl LeaseTable {
         }
     }
 
-    /// Of whom this leader has not heard for a while, and for how long, in milliseconds. What it was told before it led counts
+    /// Of whom this leader has not heard for a while, and for how long, in milliseconds. Reports from before it led count
     /// until the node is heard again.
     #[must_use]
     pub fn unheard(&self, now: BootTime, terms: LeaseTerms, signs: &SignsOfLife) -> Vec<(Owner, u32)> {
         let heard = self.leading.iter().flat_map(|leading| &leading.heard);
         let silent = heard.filter_map(|(node, known)| {
             let owner = Owner { node: *node, incarnation: known.incarnation };
-            let told = signs.unheard_since(owner).filter(|_| !known.beats);
-            let silent_ms = now.since(told.map_or(known.at, |told| told.min(known.at)));
+            let reported = signs.unheard_since(owner).filter(|_| !known.beats);
+            let silent_ms = now.since(reported.map_or(known.at, |reported| reported.min(known.at)));
             (silent_ms >= terms.silent_after_ms()).then(|| (owner, u32::try_from(silent_ms).unwrap_or(u32::MAX)))
         });
         silent.collect()

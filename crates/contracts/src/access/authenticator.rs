@@ -44,7 +44,7 @@ pub enum Verdict {
     NotMine,
 }
 
-/// An authenticator cannot say now: the client is told to come back, and nobody else is asked.
+/// An authenticator cannot say now: the client is asked to retry, and nobody else is asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the authenticator cannot say now")]
 pub struct CannotSay;

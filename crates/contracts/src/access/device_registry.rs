@@ -38,7 +38,7 @@ pub trait DeviceRegistry: Send + Sync + 'static {
         device: DeviceCertificate,
     ) -> Result<bool, CannotSay>;
 
-    /// Tells subscribers of events. Never waits.
+    /// Publishes a certificate event. Never waits.
     fn tell(
         &self,
         what: CertificateTold,

@@ -9,7 +9,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug)]
 pub struct CertificateEvent<'a> {
     /// What happened.
-    pub told: CertificateTold,
+    pub outcome: CertificateTold,
     /// Which client it was, as it calls itself.
     pub client_id: &'a str,
     /// What the certificate is known by.
@@ -52,11 +52,11 @@ impl CertificateTold {
 }
 
 impl CertificateEvent<'_> {
-    /// The event as a JSON object, told by this node at this time in milliseconds since the Unix epoch.
+    /// The event as a JSON object, published by this node at this time in milliseconds since the Unix epoch.
     #[must_use]
     pub fn to_json(&self, node: &str, at_ms: u64) -> String {
         let fields = Fields {
-            event: self.told.name(),
+            event: self.outcome.name(),
             clientid: self.client_id,
             node,
             certificate: self.id,
@@ -66,7 +66,7 @@ impl CertificateEvent<'_> {
             state: self.device.state.name(),
             timestamp: at_ms,
         };
-        // Texts and a number: nothing that cannot be told in JSON.
+        // Plain values only: serialising cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
 }

@@ -1,4 +1,4 @@
-//! A client event as the outside reads it: what one entry of a partition's feed is in JSON, wherever it is told.
+//! A client event as the outside reads it: what one entry of a partition's feed is in JSON, wherever it is published.
 //!
 //! What does not belong here: who reads events, over which protocol, and from where on.
 
@@ -6,7 +6,7 @@ use rollcall_presence::{ConnectionFacts, FeedEntry, Transition};
 use rollcall_types::{DisconnectReason, NodeName, PartitionId};
 use serde::Serialize;
 
-/// What an event tells.
+/// The kind of event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum EventKind {
     /// A connection of a client began.
@@ -46,7 +46,7 @@ impl EventKind {
 }
 
 impl<'a> ClientEvent<'a> {
-    /// The event that this entry of the partition's feed tells; `None` for a will, which is none. The name of the
+    /// The event for this entry of the partition's feed; `None` for a will, which is none. The name of the
     /// owner's node comes from whoever knows the members; a node that has left has none any more.
     #[must_use]
     pub fn of(partition: PartitionId, entry: &'a FeedEntry, node: Option<&'a NodeName>) -> Option<ClientEvent<'a>> {
@@ -58,7 +58,7 @@ impl<'a> ClientEvent<'a> {
         Some(ClientEvent { partition, entry, ended, node: node.map(|name| name.0.as_str()) })
     }
 
-    /// What it tells.
+    /// The kind of event.
     #[must_use]
     pub fn kind(&self) -> EventKind {
         if self.ended.is_none() { EventKind::Connected } else { EventKind::Disconnected }
@@ -96,7 +96,7 @@ impl<'a> ClientEvent<'a> {
             online: self.leaves_online(),
             synthetic: self.ended == Some(DisconnectReason::NodeLost),
         };
-        // Texts, numbers and flags: nothing that cannot be told in JSON.
+        // Plain values only: serialising cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
 }
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connect_is_told_with_every_field() {
+    fn a_connect_is_serialised_with_every_field() {
         let entry = entry(Transition::Connected);
         let expected = concat!(
             r#"{"event":"client.connected","clientid":"car/\"ü\" #1","username":"sample_user","node":"n1","#,
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disconnect_is_told_with_every_field() {
+    fn a_disconnect_is_serialised_with_every_field() {
         let entry = entry(Transition::Disconnected(DisconnectReason::KeepaliveTimeout));
         let expected = concat!(
             r#"{"event":"client.disconnected","clientid":"car/\"ü\" #1","username":"sample_user","#,
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reason_is_told_by_its_name() {
+    fn every_reason_is_serialised_by_its_name() {
         use DisconnectReason as R;
         let named = [
             (R::Normal, "normal"),
@@ -245,11 +245,11 @@ mod tests {
             (R::NodeLost, "node_lost"),
         ];
         for (reason, name) in named {
-            let told = json(&entry(Transition::Disconnected(reason)), Some("n1"));
-            assert!(told.contains(&format!(r#""reason":"{name}""#)), "{told}");
-            assert_eq!(told.contains(r#""synthetic":true"#), reason == R::NodeLost, "{told}");
+            let text = json(&entry(Transition::Disconnected(reason)), Some("n1"));
+            assert!(text.contains(&format!(r#""reason":"{name}""#)), "{text}");
+            assert_eq!(text.contains(r#""synthetic":true"#), reason == R::NodeLost, "{text}");
             let displaced = [R::Takeovered, R::Discarded].contains(&reason);
-            assert_eq!(told.contains(r#""online":true"#), displaced, "{told}");
+            assert_eq!(text.contains(r#""online":true"#), displaced, "{text}");
         }
     }
 

@@ -3,10 +3,10 @@
 use rollcall_types::{FeedPosition, PartitionId};
 use serde::Serialize;
 
-/// Events were not told, or may not have been: whoever needs to know how things stand asks.
+/// Events were or may have been missed; a subscriber that needs the current state must query it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EventsGap<'a> {
-    /// Name of the node that tells it, to its own subscribers.
+    /// Name of the node that reports it, to its own subscribers.
     pub node: &'a str,
     /// What of which feed is missing; `None` where it is this subscriber's queue that had no room for some events.
     pub missing: Option<MissingEvents>,
@@ -58,7 +58,7 @@ impl EventsGap<'_> {
             from: self.missing.and_then(|missing| missing.from).map(Place::from),
             to: self.missing.map(|missing| missing.to.into()),
         };
-        // Texts and numbers: nothing that cannot be told in JSON.
+        // Plain values only: serialising cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
 }
@@ -69,18 +69,18 @@ mod tests {
     use rollcall_types::LogIndex;
 
     #[test]
-    fn a_gap_is_told_with_every_field() {
+    fn a_gap_is_serialised_with_every_field() {
         let at = |index, ordinal| FeedPosition { index: LogIndex(index), ordinal };
         let missing = MissingEvents { partition: PartitionId(3), from: Some(at(7, 1)), to: at(70_000, 2) };
-        let told = |missing| EventsGap { node: "n1", missing }.to_json();
+        let json_of = |missing| EventsGap { node: "n1", missing }.to_json();
         assert_eq!(
-            told(Some(missing)),
+            json_of(Some(missing)),
             concat!(
                 r#"{"event":"events.gap","node":"n1","partition":3,"from":{"index":7,"ordinal":1},"#,
                 r#""to":{"index":70000,"ordinal":2}}"#
             )
         );
-        assert!(told(Some(MissingEvents { from: None, ..missing })).contains(r#""from":null,"to":{"index":70000"#));
-        assert_eq!(told(None), r#"{"event":"events.gap","node":"n1","partition":null,"from":null,"to":null}"#);
+        assert!(json_of(Some(MissingEvents { from: None, ..missing })).contains(r#""from":null,"to":{"index":70000"#));
+        assert_eq!(json_of(None), r#"{"event":"events.gap","node":"n1","partition":null,"from":null,"to":null}"#);
     }
 }

@@ -61,7 +61,8 @@ fn written() -> BTreeMap<String, BTreeSet<String>> {
         registered_at: ClusterTime(1),
         changed_at: ClusterTime(1),
     };
-    let certificate = CertificateEvent { told: CertificateTold::Registered, client_id: "c", id: "i", device: &device };
+    let certificate =
+        CertificateEvent { outcome: CertificateTold::Registered, client_id: "c", id: "i", device: &device };
     let mut written: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for event in [
         client(Transition::Connected),
@@ -102,12 +103,15 @@ fn the_page_has_every_field_of_every_event() {
         .map(|(fields, rest)| (fields, rest.split('|').next().unwrap_or_default().trim()))
         .collect();
     for (kind, fields) in written() {
-        let told = rows.iter().filter(|(_, column)| is_in(column, &kind)).flat_map(|(fields, _)| fields.split('`'));
-        let told: BTreeSet<&str> = told.map(str::trim).filter(|name| !name.is_empty() && *name != ",").collect();
+        let documented =
+            rows.iter().filter(|(_, column)| is_in(column, &kind)).flat_map(|(fields, _)| fields.split('`'));
+        let documented: BTreeSet<&str> =
+            documented.map(str::trim).filter(|name| !name.is_empty() && *name != ",").collect();
         // Said in the row of the certificates' own fields.
-        let told =
-            told.into_iter().filter(|name| !kind.starts_with("certificate.") || !["username", "epoch"].contains(name));
+        let documented = documented
+            .into_iter()
+            .filter(|name| !kind.starts_with("certificate.") || !["username", "epoch"].contains(name));
         let fields: BTreeSet<&str> = fields.iter().map(String::as_str).collect();
-        assert_eq!(told.collect::<BTreeSet<_>>(), fields, "{kind}");
+        assert_eq!(documented.collect::<BTreeSet<_>>(), fields, "{kind}");
     }
 }

@@ -82,7 +82,7 @@ impl SessionEnded<'_> {
             timestamp: self.at_ms,
             epoch: self.epoch.0,
         };
-        // Texts and numbers: nothing that cannot be told in JSON.
+        // Plain values only: serialising cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
 }
@@ -132,11 +132,11 @@ impl SessionEvent<'_> {
             epoch: self.epoch.0,
             partition: self.claim.map(|claim| claim.partition.0),
             connected_at: self.claim.and_then(|claim| claim.connected_at).map(|at| at.0),
-            // The client asked for it over its connection, and its own node tells it.
+            // The client asked for it over its connection, and its own node publishes it.
             online: true,
             synthetic: false,
         };
-        // Texts, numbers and flags: nothing that cannot be told in JSON.
+        // Plain values only: serialising cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
 }
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscription_is_told_with_every_field() {
+    fn a_subscription_is_serialised_with_every_field() {
         let expected = concat!(
             r#"{"event":"session.subscribed","clientid":"car","username":"alice","node":"n1","peerhost":"192.0.2.1","#,
             r#""topic":"a/\"ü\"/#","qos":1,"sub_props":{"Subscription-Identifier":7,"User-Property":[["site","lab"]]},"timestamp":1717651184811,"#,
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_subscription_is_told_with_every_field() {
+    fn the_end_of_a_subscription_is_serialised_with_every_field() {
         let expected = concat!(
             r#"{"event":"session.unsubscribed","clientid":"car","username":null,"node":"n1","peerhost":"192.0.2.1","#,
             r#""topic":"a/\"ü\"/#","qos":1,"unsub_props":{},"timestamp":1717651184811,"epoch":42,"#,
@@ -248,15 +248,15 @@ mod tests {
 
     #[test]
     fn whom_an_event_is_about_is_known_from_its_json() {
-        let told = json(SubscriptionChange::Subscribed, "alice", None);
-        assert_eq!(client_of_event(told.as_bytes()).unwrap().as_str(), "car");
+        let text = json(SubscriptionChange::Subscribed, "alice", None);
+        assert_eq!(client_of_event(text.as_bytes()).unwrap().as_str(), "car");
         for other in [&b"{}"[..], b"", b"{\"clientid\":7}", b"{\"clientid\":\"\"}"] {
             assert_eq!(client_of_event(other), None);
         }
     }
 
     #[test]
-    fn the_end_of_a_session_is_told_with_every_field() {
+    fn the_end_of_a_session_is_serialised_with_every_field() {
         let ended = SessionEnded {
             client_id: &ClientId::new("car").unwrap(),
             username: "",

@@ -17,7 +17,7 @@ pub struct NodeDelivery {
     pub except: Option<Vec<Arc<str>>>,
     /// A hash of the publishing client's id, for groups whose members are chosen by it; 0 when nobody knows.
     pub client_hash: u64,
-    /// Tells the message from all others. A session that moves may get it on two nodes, and what is delivered exactly once
+    /// Identifies the message. A session that moves may get it on two nodes, and what is delivered exactly once
     /// is known by this there. 0 where that does not matter.
     pub id: u64,
 }
@@ -189,7 +189,7 @@ pub struct PartTaken {
 /// Upward call: a message that a peer, or a due will, hands to this node's subscribers.
 pub trait DeliveryTarget: Send + Sync + 'static {
     /// Delivers to the matching sessions of this node only. Never blocks. Where a QoS 1 or 2 delivery met a slow consumer
-    /// it tells how long the publisher's acknowledgement should wait, so that its queue does not overflow.
+    /// it returns how long the publisher's acknowledgement should wait, so that its queue does not overflow.
     fn deliver_local(&self, message: Arc<Message>) -> Option<Duration>;
 
     /// Delivers a part of a message, which other nodes have the rest of. Never blocks.

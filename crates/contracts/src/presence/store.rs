@@ -68,8 +68,8 @@ pub trait PresenceStore: Send + Sync + 'static {
     async fn released(&self, deadline: std::time::Duration) -> bool;
 }
 
-/// Comes once the record is committed: `true`; `false` when there was nothing left that it could be about. An error tells
-/// that nobody knows yet.
+/// Resolves once the record is committed: `true`; `false` if nothing was left for it to apply to. An error means that the
+/// outcome is not known yet.
 pub type Recorded = Pin<Box<dyn Future<Output = Result<bool, ClaimError>> + Send>>;
 
 /// The same of a keep-alive: `false` when the claim was over before.
@@ -151,7 +151,7 @@ pub enum StatusError {
     NotReady,
 }
 
-/// Upward call: the store tells the broker that a connection of this node has lost its claim.
+/// Upward call: the store notifies the broker that a connection of this node has lost its claim.
 pub trait ConnectionEnding: Send + Sync + 'static {
     /// The claim of `epoch` is over, and with it all earlier ones of the client. A later one is not concerned. Never blocks.
     fn claim_ended(&self, client_id: &ClientId, epoch: Epoch, kind: EndingKind);

@@ -14,7 +14,7 @@ use rollcall_types::ClientId;
 use serde::Serialize;
 use std::pin::pin;
 
-/// What is told of a client wherever more is told than its status. Nothing but `client_id` and `online` is known of a
+/// The details of a client, beyond its status. Nothing but `client_id` and `online` is known of a
 /// client that was never seen.
 #[derive(Serialize, Default)]
 pub(crate) struct ClientView<'a> {
@@ -104,7 +104,7 @@ impl Worker {
     }
 }
 
-/// How long a client whose network vanished may still be told as online, by the one rule that holds behind every proxy:
+/// How long a client whose network vanished may still be reported online, by the one rule that holds behind every proxy:
 /// MQTT's one and a half keep-alives. Without a keep-alive there is none.
 fn half_open_bound_ms(keep_alive_s: u16) -> Option<u64> {
     (keep_alive_s > 0).then(|| u64::from(keep_alive_s) * 1500)

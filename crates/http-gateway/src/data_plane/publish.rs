@@ -49,7 +49,7 @@ impl Worker {
         let most = self.changes.publish.payload_bytes_max;
         let declared = body::declared_length(request.head().headers());
         let weight = declared.map_or(most, |length| usize::try_from(length).unwrap_or(usize::MAX).min(most));
-        let _seats =
+        let _permits =
             self.changes.payloads.take_many(weight.max(MESSAGE_BYTES_MIN)).ok_or(Problem::TOO_MANY_PUBLISHES)?;
         let payload = body::read(request, most, Problem::PAYLOAD_TOO_LARGE).await.inspect_err(|problem| {
             if *problem == Problem::PAYLOAD_TOO_LARGE {

@@ -1,4 +1,4 @@
-//! What a path of the data plane asks, told from the raw path: ids and topics are not decoded here.
+//! What a path of the data plane asks, parsed from the raw path: ids and topics are not decoded here.
 
 use actix_http::Method;
 

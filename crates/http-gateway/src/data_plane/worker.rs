@@ -258,7 +258,7 @@ impl Worker {
         Ok(account)
     }
 
-    /// The same for a question whose answer tells of everybody.
+    /// The same for a query that covers all clients.
     pub(crate) async fn admit_to_all(&self, request: &Request) -> Result<(), Problem> {
         let account = self.admit(request).await?;
         let named = query_client_id(request.uri().query(), self.client_id_bytes_max)?;

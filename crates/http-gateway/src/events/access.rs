@@ -125,7 +125,7 @@ impl StreamReader {
             return true;
         }
         (self.version, self.looked) = (version, now);
-        // Who cannot be told now whether it may goes on until somebody can tell.
+        // The stream continues while authorisation is unavailable.
         !matches!(self.look().await, Err(no) if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&no.status))
     }
 }

@@ -1,5 +1,5 @@
 //! The kinds of events as a stream names them, and one entry of a feed as an event. What is in an event is said in
-//! `contracts`, for all who tell it.
+//! `contracts`, for all who publish it.
 
 use rollcall_contracts::{ClientEvent, EventKind, PresenceFeeds};
 use rollcall_presence::FeedEntry;
@@ -14,7 +14,7 @@ pub(crate) fn name(kind: EventKind) -> &'static str {
     topic.rsplit_once('/').map_or(topic, |(_, name)| name)
 }
 
-/// The kind and the JSON of the event that this entry tells; `None` when it tells none, or none that is wanted.
+/// The kind and JSON of this entry's event; `None` if it has none or is filtered out.
 pub(crate) fn event(
     feeds: &dyn PresenceFeeds,
     partition: PartitionId,

@@ -135,7 +135,7 @@ async fn beginning(feeds: &dyn PresenceFeeds, from: Option<Vec<FeedPosition>>) -
         return Err(Problem::from(StatusError::NotReady));
     }
     if from.iter().zip(&now).any(|(from, now)| from > now) {
-        // Nobody was told of a place that the log has not reached.
+        // No position beyond the end of the log was ever handed out.
         return Err(Problem::OTHER_HISTORY);
     }
     match feeds.next(&from, 1, Duration::ZERO).await {

@@ -2,7 +2,7 @@
 //! nothing but itself.
 //!
 //! Silence must mean that nothing happened. So a quorum is asked again and again how far each partition has come, and once
-//! all of it was sent the reader is told its position; where the quorum does not answer, the reader is told that, and
+//! all of it was sent the reader gets its position; where the quorum does not answer, the reader is notified, and
 //! after a while the stream ends.
 
 use crate::events::{
@@ -31,7 +31,7 @@ const ENTRIES_AT_ONCE: usize = 64;
 pub(crate) const STALLED_FOR: Duration = Duration::from_secs(10);
 /// Pause before a quorum is asked again that did not answer.
 const CONFIRM_AGAIN: Duration = Duration::from_secs(1);
-/// How often it is looked whether all of it was read that a quorum told of.
+/// How often to check whether the reader has reached the quorum's position.
 const CATCHING_UP: Duration = Duration::from_millis(100);
 
 type Confirming = BoxFuture<'static, Vec<Result<FeedPosition, StatusError>>>;
@@ -131,7 +131,7 @@ impl Follower {
             following,
         };
         follower.text.retry();
-        follower.tell_position();
+        follower.send_position();
         follower
     }
 
@@ -139,7 +139,7 @@ impl Follower {
         self.following.tokens.written(&self.cursors)
     }
 
-    fn tell_position(&mut self) {
+    fn send_position(&mut self) {
         let complete = |cursor: &FeedPosition| match cursor.ordinal {
             u32::MAX => cursor.index.0,
             // More of this log entry may follow.
@@ -169,7 +169,7 @@ impl Follower {
                 continue;
             }
             let next = self.next().await;
-            // Looked at before anything of it is told: who comes again with the last id misses nothing.
+            // Checked before anything is sent, so a reader that resumes from its last id misses nothing.
             if !self.following.reader.still_may().await {
                 self.end(End::NotAuthorized);
                 continue;
@@ -241,7 +241,7 @@ impl Follower {
     fn read(&mut self, batch: FeedBatch, now: Instant) {
         let mut sent = 0;
         for (partition, entry) in &batch.entries {
-            if self.moved_to(usize::from(partition.0), entry.position, now) && self.tell(*partition, entry) {
+            if self.moved_to(usize::from(partition.0), entry.position, now) && self.send_entry(*partition, entry) {
                 sent += 1;
             }
         }
@@ -269,7 +269,7 @@ impl Follower {
     }
 
     /// Sends the event of an entry that was wanted.
-    fn tell(&mut self, partition: PartitionId, entry: &FeedEntry) -> bool {
+    fn send_entry(&mut self, partition: PartitionId, entry: &FeedEntry) -> bool {
         let Following { feeds, filter, .. } = &self.following;
         if !filter.wants_client(&entry.client_id) {
             return false;
@@ -281,7 +281,7 @@ impl Follower {
         true
     }
 
-    /// Tells the position once all was sent that a quorum told of.
+    /// Sends the position once the reader has reached the quorum's.
     fn look_how_far(&mut self, now: Instant) {
         let Some((since, positions)) = &self.confirmed else { return };
         let is_behind = |place: &usize| self.cursors[*place] < positions[*place];
@@ -290,7 +290,7 @@ impl Follower {
             self.confirmed = None;
             self.confirm_at = now + self.following.heartbeat;
             self.stalled = None;
-            self.tell_position();
+            self.send_position();
             return;
         }
         let stands = |place: &usize| now.duration_since(self.moved[*place].max(*since)) >= CONFIRM_AGAIN * 2;
@@ -300,7 +300,7 @@ impl Follower {
         }
     }
 
-    /// Tells once that these partitions may have more, and ends the stream when it lasts.
+    /// Reports once that these partitions may have more, and ends the stream when it lasts.
     fn stall(&mut self, partitions: &[u16], now: Instant) {
         match self.stalled {
             None => {

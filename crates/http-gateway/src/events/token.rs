@@ -2,7 +2,7 @@
 //! nothing to them and is refused when it was not made in this history.
 //!
 //! A token gives nobody a right: who holds one is authorized anew. The checksum is there so that one which was cut short
-//! is told from one of another history, which nothing brings back.
+//! is distinguished from one of another history, which nothing brings back.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use rollcall_contracts::FeedsKnown;
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_another_history_or_of_other_partitions_is_told_from_a_damaged_one() {
+    fn a_token_of_another_history_or_of_other_partitions_is_distinguished_from_a_damaged_one() {
         let token = tokens("one", 2).written(&[at((1, 0)), at((2, 0))]);
         assert_eq!(tokens("two", 2).read(&token), Err(BadToken::OtherHistory));
         assert_eq!(tokens("one", 3).read(&token), Err(BadToken::OtherHistory));

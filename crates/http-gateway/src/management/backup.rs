@@ -143,7 +143,7 @@ async fn send_on(payload: &mut Payload, pieces: mpsc::Sender<Result<Bytes, Piece
             }
             Ok(None) => return,
             Ok(Some(Err(_))) | Err(_) => {
-                let _told = pieces.send(Err(PiecesCut)).await;
+                let _sent = pieces.send(Err(PiecesCut)).await;
                 return;
             }
         }

@@ -1,4 +1,4 @@
-//! Shapes of the management API's documents that are made elsewhere, as its description tells them. Nothing is made of
+//! Shapes of the management API's documents that are made elsewhere, as its description gives them. Nothing is made of
 //! these; that they are true is seen by asking a server (`tests/openapi`).
 #![allow(dead_code, reason = "their schema is all that is wanted of them")]
 

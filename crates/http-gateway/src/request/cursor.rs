@@ -2,7 +2,7 @@
 //! here for this very list.
 //!
 //! A cursor gives nobody a right: who holds one is authorized anew on each page. The checksum is there so that one which
-//! was cut short, mixed up with another list's or taken to another cluster is told from one that goes on.
+//! was cut short, mixed up with another list's or taken to another cluster is distinguished from one that goes on.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use rollcall_contracts::ClientsQuestion;

@@ -10,9 +10,9 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// From here on the request comes from whom the proxies name.
 pub(crate) fn name_client(request: &mut Request, proxies: &[Network]) {
     let Some(peer) = request.peer_addr().filter(|_| !proxies.is_empty()) else { return };
-    let told: Vec<&str> =
+    let forwarded_for: Vec<&str> =
         request.head().headers.get_all(FORWARDED_FOR).filter_map(|value| value.to_str().ok()).collect();
-    let address = client_address(peer.ip(), &told.join(","), proxies);
+    let address = client_address(peer.ip(), &forwarded_for.join(","), proxies);
     if address != peer.ip() {
         request.head_mut().peer_addr = Some(SocketAddr::new(address, 0));
     }
@@ -20,10 +20,10 @@ pub(crate) fn name_client(request: &mut Request, proxies: &[Network]) {
 
 /// The first address from the end on that is none of a proxy, or the last one that can be read. Nobody becomes this machine by a
 /// header: whoever asks from here may do more.
-fn client_address(peer: IpAddr, told: &str, proxies: &[Network]) -> IpAddr {
+fn client_address(peer: IpAddr, forwarded_for: &str, proxies: &[Network]) -> IpAddr {
     let is_proxy = |address: IpAddr| proxies.iter().any(|proxy| proxy.contains(address));
     let mut address = peer;
-    for entry in told.rsplit(',') {
+    for entry in forwarded_for.rsplit(',') {
         match read(entry.trim()) {
             Some(next) if is_proxy(address) && !next.is_loopback() => address = next,
             _ => break,
@@ -48,7 +48,8 @@ mod tests {
     #[test]
     fn only_proxies_are_believed_and_what_a_client_wrote_itself_is_not() {
         let proxies = ["10.0.0.0/8", "fd00::/8"].map(|network| Network::parse(network).unwrap());
-        let behind = |peer: &str, told| client_address(peer.parse().unwrap(), told, &proxies).to_string();
+        let behind =
+            |peer: &str, forwarded_for| client_address(peer.parse().unwrap(), forwarded_for, &proxies).to_string();
         assert_eq!(behind("203.0.113.9", "192.0.2.1"), "203.0.113.9", "nobody's proxy");
         assert_eq!(behind("10.0.0.1", ""), "10.0.0.1");
         assert_eq!(behind("10.0.0.1", "192.0.2.1"), "192.0.2.1");

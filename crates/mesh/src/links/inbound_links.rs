@@ -25,7 +25,7 @@ pub(crate) struct InboundLinks {
 /// The ends of one link's life as others see it.
 #[derive(Clone)]
 pub(crate) struct Place {
-    /// Tells this link from others of the same peer.
+    /// Distinguishes this link from others of the same peer.
     pub(crate) serial: u64,
     /// Asks it to end.
     pub(crate) stop: CancellationToken,

@@ -132,7 +132,7 @@ impl Link {
         Ok(())
     }
 
-    /// Gives the answers of a stream to those who wait, until it ends, which is told.
+    /// Gives the answers of a stream to those who wait, until it ends, which is reported.
     pub(crate) async fn receive_all(&self, mut answers: Streaming<FrameBatch>) -> String {
         loop {
             let taken = match answers.message().await {

@@ -2,7 +2,8 @@
 
 use crate::{
     limits::{
-        BACKOFF_FIRST, BACKOFF_MAX, DIAL_DEADLINE, LINK_STEADY, MESSAGE_BYTES_MAX, NO_LINK_TOLD_EVERY, REPLY_QUEUE_MAX,
+        BACKOFF_FIRST, BACKOFF_MAX, DIAL_DEADLINE, LINK_STEADY, MESSAGE_BYTES_MAX, NO_LINK_LOG_INTERVAL,
+        REPLY_QUEUE_MAX,
     },
     links::{
         batches::{Backlog, Batches, RequestBatches},
@@ -25,20 +26,20 @@ use tonic::{Streaming, transport::Channel};
 /// A link, its answers, and the connection that it is on.
 type Opened = (Arc<Link>, Streaming<FrameBatch>, MeshClient<Channel>);
 
-/// Dials without a link in a row, and when somebody was last told.
+/// Consecutive failed dials, and when that was last logged.
 #[derive(Default)]
 struct Failures {
     tries: u64,
-    told: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
 impl Failures {
     /// Counts one; how many there were, where it is time to say so: at once, and then in a while.
     fn one_more(&mut self, now: Instant) -> Option<u64> {
         self.tries += 1;
-        let is_due = self.told.is_none_or(|told| now.duration_since(told) >= NO_LINK_TOLD_EVERY);
+        let is_due = self.logged_at.is_none_or(|logged_at| now.duration_since(logged_at) >= NO_LINK_LOG_INTERVAL);
         is_due.then(|| {
-            self.told = Some(now);
+            self.logged_at = Some(now);
             self.tries
         })
     }
@@ -147,7 +148,7 @@ async fn hold(
     why
 }
 
-/// Answers the peer's calls on a connection that this node has dialled, until told that it has ended.
+/// Answers the peer's calls on a connection that this node has dialled, until notified that it has ended.
 async fn serve_return_link(links: Arc<Links>, peer: NodeId, mut client: MeshClient<Channel>, ended: CancellationToken) {
     let (replies, queue) = mpsc::channel(REPLY_QUEUE_MAX);
     let batches = RequestBatches(Batches::new(queue, Backlog::default(), Arc::clone(&links.local.metrics)));

@@ -1,4 +1,4 @@
-//! The peers this node keeps links to, as told from above.
+//! The peers this node keeps links to, as set by the caller.
 
 use crate::links::peer::Peer;
 use parking_lot::RwLock;

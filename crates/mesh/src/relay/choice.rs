@@ -101,7 +101,7 @@ impl Known {
         links.ways.set(over, answering, &links.connected);
     }
 
-    /// Notes what a peer has answered. An answer that is none leaves what it said before: its link tells the rest.
+    /// Notes what a peer has answered. An answer that is none leaves what it said before: its link shows the rest.
     fn note(&mut self, node: NodeId, answer: Result<Bytes, CallError>) {
         self.asked.remove(&node);
         match answer.map(ReachReply::decode) {

@@ -81,9 +81,9 @@ impl NextHops {
         }
     }
 
-    /// Tells who is reached now, and how.
+    /// Publishes who is reached now, and how.
     pub(crate) fn look(&self, connected: &watch::Sender<BTreeSet<NodeId>>) {
-        // Under the lock, so that the last one to look tells the last state.
+        // Under the lock, so that the last one to look publishes the last state.
         let chosen = self.chosen.lock();
         let up = connected.borrow().clone();
         let mut now: BTreeMap<NodeId, NextHop> = up.iter().map(|peer| (*peer, NextHop::Link)).collect();

@@ -24,7 +24,7 @@ pub enum Taken {
     Yes,
     /// It is done with too, and a slow consumer has it: its sender should count it as taken only so much later.
     Slowly(Duration),
-    /// It is done with, and the sender is told this of it.
+    /// Handled, with this answer for the sender.
     Answered(Bytes),
     /// Something before it is missing: the sender must begin anew.
     StartOver,

@@ -2,7 +2,7 @@
 //!
 //! Some batches are under way at once, in one lane, so that they arrive in order. When a call fails its outcome is
 //! unknown and everything that is not acknowledged goes again under the same numbers; the receiver takes each number
-//! once. A receiver that does not know the stream, or lacks something, is told the opening first. Which way a batch goes,
+//! once. A receiver that does not know the stream, or lacks something, is sent the opening first. Which way a batch goes,
 //! by the peer's own link or over a relay, is the mesh's business, and may change between two batches. What the
 //! items mean belongs to the shells above.
 
@@ -108,7 +108,7 @@ impl OutgoingStreams {
     /// # Errors
     /// See [`NotQueued`].
     pub fn try_send_untold(&self, to: NodeId, item: Bytes) -> Result<(), NotQueued> {
-        self.queue(to, &item)?.try_push_untold(item)
+        self.queue(to, &item)?.try_push_without_receipt(item)
     }
 
     /// Items that a peer is not known to have taken.

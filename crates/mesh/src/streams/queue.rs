@@ -14,8 +14,8 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// The receiver is told how long items have waited once it is as long as this.
-const TOLD_FROM_MS: u32 = 100;
+/// Queueing delays from this length on are reported to the receiver.
+const REPORTED_WAIT_MS_MIN: u32 = 100;
 
 /// Why an item was not queued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -30,11 +30,11 @@ pub enum NotQueued {
 
 /// An item on its way.
 #[derive(Debug)]
-pub struct Sent(oneshot::Receiver<Told>);
+pub struct Sent(oneshot::Receiver<Receipt>);
 
-/// What the sender of an item is told when the peer has taken it.
+/// The peer's acknowledgement of an item.
 #[derive(Debug, Default)]
-struct Told {
+struct Receipt {
     /// What the peer says to it: mostly nothing.
     answer: Bytes,
     /// Until when to wait all the same.
@@ -49,12 +49,12 @@ impl Sent {
 
     /// Waits until the peer has taken it, and gives what it says to it: mostly nothing. `None` when the stream ended first.
     pub async fn answer(self) -> Option<Bytes> {
-        let told = self.0.await.ok()?;
-        if let Some(until) = told.until {
+        let receipt = self.0.await.ok()?;
+        if let Some(until) = receipt.until {
             // Boxed: few wait for that, and every message would keep room for it.
             Box::pin(sleep_until(until)).await;
         }
-        Some(told.answer)
+        Some(receipt.answer)
     }
 }
 
@@ -62,8 +62,8 @@ struct Item {
     bytes: Bytes,
     /// When its sender wanted it to go.
     since: Instant,
-    /// Told, where somebody waits.
-    taken: Option<oneshot::Sender<Told>>,
+    /// `None` if nobody waits for the receipt.
+    taken: Option<oneshot::Sender<Receipt>>,
     /// `None` for the opening, which is as large as it must be.
     room: Option<OwnedSemaphorePermit>,
 }
@@ -113,7 +113,7 @@ impl StreamQueue {
     }
 
     /// The same for an item that nobody waits for.
-    pub(crate) fn try_push_untold(&self, bytes: Bytes) -> Result<(), NotQueued> {
+    pub(crate) fn try_push_without_receipt(&self, bytes: Bytes) -> Result<(), NotQueued> {
         let room = Some(self.try_room(&bytes)?);
         self.put(Item { bytes, since: Instant::now(), taken: None, room })
     }
@@ -163,8 +163,8 @@ impl StreamQueue {
         }
         let (next, now) = (next.take(count), Instant::now());
         let waited = |item: &Item| u32::try_from((now - item.since).as_millis()).unwrap_or(u32::MAX);
-        let is_told = next.clone().any(|item| waited(item) >= TOLD_FROM_MS);
-        let waited_ms = if is_told { next.clone().map(waited).collect() } else { Vec::new() };
+        let reports_waits = next.clone().any(|item| waited(item) >= REPORTED_WAIT_MS_MIN);
+        let waited_ms = if reports_waits { next.clone().map(waited).collect() } else { Vec::new() };
         let items: Vec<Bytes> = next.map(|item| item.bytes.clone()).collect();
         let first = waiting.first + waiting.under_way as u64;
         waiting.under_way += items.len();
@@ -191,7 +191,7 @@ impl StreamQueue {
             waiting.first += 1;
             waiting.under_way = waiting.under_way.saturating_sub(1);
             if let Some(taken) = item.taken {
-                let _ = taken.send(Told { answer, until });
+                let _ = taken.send(Receipt { answer, until });
             }
         }
     }
@@ -239,10 +239,10 @@ mod tests {
     fn a_batch_says_how_long_its_items_have_waited() {
         let queue = StreamQueue::new();
         let waited = || queue.next_batch().unwrap().0.waited_ms;
-        queue.try_push_untold(Bytes::from_static(b"old")).unwrap();
+        queue.try_push_without_receipt(Bytes::from_static(b"old")).unwrap();
         assert!(waited().is_empty(), "mostly nothing is said");
         queue.waiting.lock().items[0].since -= Duration::from_secs(60);
-        queue.try_push_untold(Bytes::from_static(b"new")).unwrap();
+        queue.try_push_without_receipt(Bytes::from_static(b"new")).unwrap();
         queue.rewind();
         let [old, new] = waited()[..] else { panic!("one for each") };
         assert!(old >= 60_000 && new < 60_000, "it was lost, and goes again: {old} {new}");

@@ -132,7 +132,7 @@ impl MeshService for Endpoint {
                     challenge.ok_or_else(|| Status::failed_precondition("no challenge is open on this connection"))?;
                 let (caller, welcome) = self.welcome(&claim, &challenge).inspect_err(|refusal| {
                     self.links.local.metrics.rejected.increment(1);
-                    self.links.local.tell_of_refused(refusal.message());
+                    self.links.local.log_refusal(refusal.message());
                 })?;
                 session.accept(caller);
                 hello_reply::Step::Welcome(welcome)
@@ -181,7 +181,7 @@ impl MeshService for Endpoint {
 }
 
 impl Endpoint {
-    /// Judges a claim. Until the proof holds, the refusal tells nothing of this node.
+    /// Judges a claim. Until the proof holds, the refusal reveals nothing of this node.
     fn welcome(&self, claim: &Claim, challenge: &[u8]) -> Result<(Caller, Welcome), Status> {
         let local = &self.links.local;
         match &local.secret {

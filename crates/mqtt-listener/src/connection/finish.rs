@@ -66,7 +66,7 @@ impl Engine {
             None => {
                 let cause = if self.is_crowded_out { Unanswered::CrowdedOut } else { cause(&ending, was_open) };
                 let ended = NotOpened { cause, why: ending.why.to_owned(), address: self.peer.address };
-                refused::tell(&self.broker, ended, self.asking.take().map(|asking| *asking));
+                refused::record(&self.broker, ended, self.asking.take().map(|asking| *asking));
             }
         }
     }

@@ -143,7 +143,7 @@ impl Engine {
             self.holding_back = self.outbound.connection().map(|connection| HoldingBack::new(&self.broker, connection));
         }
         let step = self.carry_out(event);
-        // One that the other nodes are told of goes on: what is retained is asked for with the SUBACK.
+        // One that is being announced goes on: what is retained is asked for with the SUBACK.
         if !matches!(self.first.as_deref(), Some(PendingStep::Subscribe { .. })) {
             self.holding_back = None;
         }

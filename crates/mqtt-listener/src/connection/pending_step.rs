@@ -16,7 +16,7 @@ use std::{
 pub(crate) enum PendingStep {
     /// A publish that is committed or looked up elsewhere before it is handed on.
     Publish { message: Arc<Message>, receipt: Option<Receipt>, steps: BeforeDelivery },
-    /// A SUBSCRIBE that the other nodes are told of.
+    /// A SUBSCRIBE that is being announced to the other nodes.
     Subscribe {
         packet_id: NonZeroU16,
         subscription_id: Option<NonZeroU32>,

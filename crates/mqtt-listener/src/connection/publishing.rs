@@ -1,5 +1,5 @@
 //! The way of a client's publish through the broker, as far as it concerns the connection: what comes first, what waits and
-//! is tried again, and what the machine is told. What is tried again may also be an UNSUBSCRIBE.
+//! is tried again, and what the machine receives. What is tried again may also be an UNSUBSCRIBE.
 
 use crate::connection::{Engine, pending_step::PendingStep};
 use rollcall_broker::{OverRate, Published};
@@ -8,7 +8,7 @@ use rollcall_types::Message;
 use std::{future::Future, num::NonZeroU16, pin::Pin, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
-/// Until an MQTT 3 client's message is tried again that could not be committed: it cannot be told so.
+/// Delay before retrying an uncommitted message of an MQTT 3 client, which has no negative acknowledgement.
 const UNAVAILABLE_RETRY: Duration = Duration::from_secs(1);
 
 /// What an MQTT 3 client sent waits, since it is over a rate or a quorum is missing; nothing is read from it meanwhile.

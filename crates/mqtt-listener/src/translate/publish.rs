@@ -58,7 +58,7 @@ fn first_byte(publish: &OutgoingPublish) -> u8 {
     0x30 | qos | (u8::from(publish.dup) << 3) | u8::from(publish.delivery.retain)
 }
 
-/// `None` when a string or binary is longer than two bytes can tell.
+/// `None` when a string or binary is longer than two bytes can encode.
 fn properties_len(publish: &OutgoingPublish) -> Option<usize> {
     let MessageProperties { utf8_payload, content_type, response_topic, correlation_data, user, .. } =
         &publish.delivery.message.properties;

@@ -149,7 +149,7 @@ struct DirectWrite(Rc<Socket>);
 
 impl Handle for DirectWrite {
     fn write(&self, ctx: &IoContext) {
-        // That nothing can be sent any more is told by the socket's task, which is woken: it sees first to what the client said.
+        // The socket's task is woken to report a failed write: it first handles what the client sent.
         if let Ok(written) = self.0.write_buffer(ctx) {
             ctx.update_write_status(Ok(written));
         }
@@ -174,7 +174,7 @@ async fn move_bytes(socket: Rc<Socket>, ctx: IoContext) {
     })
     .await;
     socket.gate.kept_open().await;
-    // ntex tells a stream that shuts down like one that is over (3.14: `poll_write_ready`), so the gate knows better.
+    // ntex reports a stream that shuts down like one that is over (3.14: `poll_write_ready`), so the gate knows better.
     if matches!(done, Done::Shutdown) || socket.gate.lingers.get() {
         socket.write(&ctx);
         socket.close_sending();
@@ -226,7 +226,7 @@ impl Socket {
         })
     }
 
-    /// A client that leaves while messages are on their way to it resets the connection, and the next write tells so before
+    /// A client that leaves while messages are on their way to it resets the connection, and the next write reports that before
     /// its last packets are read: they are still in the kernel, whatever the runtime knows of the socket.
     fn read_the_rest(&self, ctx: &IoContext) {
         SCRATCH.with_borrow_mut(|scratch| {

@@ -1,4 +1,4 @@
-//! Any bytes on the wire: a packet, a wish for more, or a fault with a code; the same in whatever pieces they come; what
+//! Any bytes on the wire: a packet, a request for more, or a fault with a code; the same in whatever pieces they come; what
 //! is a packet is the same one when it is encoded again; and no length in it makes memory of what did not come.
 
 use super::{Names, Wire, frame};

@@ -28,7 +28,7 @@ pub(crate) struct Wire {
     packet_bytes_max: u32,
     client_packet_bytes_max: Cell<u32>,
     names: Names,
-    /// The client is told in words why it is refused something.
+    /// Whether refusals carry a reason string for the client.
     explains: Cell<bool>,
     pub(crate) v3: v3::codec::Codec,
     pub(crate) v5: v5::codec::Codec,
@@ -57,7 +57,7 @@ impl Wire {
         self.client_packet_bytes_max.get()
     }
 
-    /// Whether the client is told in words why it is refused something.
+    /// Whether refusals carry a reason string for the client.
     pub(crate) fn explains(&self) -> bool {
         self.explains.get()
     }

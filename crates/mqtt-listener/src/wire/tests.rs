@@ -35,7 +35,7 @@ fn as_connect(bytes: &[u8]) -> Connect {
 }
 
 #[test]
-fn the_version_is_told_from_connect() {
+fn the_version_is_detected_from_connect() {
     for (bytes, protocol, client_id) in
         [(V31, Protocol::V31, "cli31"), (V311, Protocol::V311, "cli311"), (V5, Protocol::V5, "cli5")]
     {

@@ -24,7 +24,7 @@ use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 /// The least time between two fetches of a key set.
 const FETCHES_APART: Duration = Duration::from_secs(10);
 
-/// The methods of enhanced authentication that the configuration names. A client that names another is told so (0x8C).
+/// The methods of enhanced authentication that the configuration names. A client that names another is refused (0x8C).
 pub(crate) fn offered(
     auth: &AuthConfig,
     admission: &Arc<Admission>,

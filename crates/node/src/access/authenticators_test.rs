@@ -143,8 +143,8 @@ async fn a_method_that_the_node_is_given_decides_over_a_socket_who_gets_in() {
         right.write_all(&auth(&[9])).await.unwrap();
         let connack = next(&mut right).await;
         assert_eq!((connack[0], connack[3]), (0x20, 0), "{connack:02x?}");
-        let told = properties(b"ok");
-        assert!(connack.windows(told.len()).any(|part| part == told), "{connack:02x?}");
+        let expected = properties(b"ok");
+        assert!(connack.windows(expected.len()).any(|part| part == expected), "{connack:02x?}");
         right.write_all(&[0xC0, 0]).await.unwrap();
         assert_eq!(next(&mut right).await, [0xD0, 0]);
     };

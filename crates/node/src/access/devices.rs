@@ -15,7 +15,7 @@ use tokio::{sync::mpsc, time::timeout};
 const REGISTER_WITHIN: Duration = Duration::from_secs(3);
 /// Longest wait until this node knows of it.
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
-/// Most certificates that are being registered at a time; more are told to come back.
+/// Most certificates that are being registered at a time; more are asked to retry.
 const REGISTERING_MAX: usize = 256;
 /// Most events on their way to the broker: one for each CONNECT that can be under way.
 const EVENTS_WAITING_MAX: usize = 8192;
@@ -121,13 +121,13 @@ impl DeviceRegistry for ReplicatedDevices {
 
     fn tell(
         &self,
-        told: CertificateTold,
+        outcome: CertificateTold,
         client_id: &str,
         fingerprint: &[u8; FINGERPRINT_BYTES],
         device: &DeviceCertificate,
     ) {
         let event = DeviceEvent {
-            told,
+            outcome,
             client_id: client_id.to_owned(),
             id: certificate_id(fingerprint),
             device: device.clone(),
@@ -140,7 +140,7 @@ impl DeviceRegistry for ReplicatedDevices {
 
 /// A [`CertificateEvent`] on its way to the broker, which is built after the authenticators.
 pub(crate) struct DeviceEvent {
-    told: CertificateTold,
+    outcome: CertificateTold,
     client_id: String,
     id: String,
     device: DeviceCertificate,
@@ -148,8 +148,13 @@ pub(crate) struct DeviceEvent {
 
 /// Hands the events to the broker, until dropped.
 pub(crate) async fn publish_events(mut events: mpsc::Receiver<DeviceEvent>, broker: Arc<Broker>) {
-    while let Some(DeviceEvent { told, client_id, id, device }) = events.recv().await {
-        broker.tell_certificate(&CertificateEvent { told, client_id: &client_id, id: &id, device: &device });
+    while let Some(DeviceEvent { outcome, client_id, id, device }) = events.recv().await {
+        broker.publish_certificate_event(&CertificateEvent {
+            outcome,
+            client_id: &client_id,
+            id: &id,
+            device: &device,
+        });
     }
 }
 

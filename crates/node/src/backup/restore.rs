@@ -108,7 +108,7 @@ impl Restoring {
         Ok(begun)
     }
 
-    /// Whether no client is on record and nothing retained, as far as one page tells.
+    /// Whether no client is on record and nothing retained, as far as one page shows.
     async fn is_empty(&self, partitions: u16) -> Result<(), RestoreError> {
         let question = ClientsQuestion { limit: 1, ..ClientsQuestion::default() };
         let page =
@@ -130,14 +130,14 @@ impl Restoring {
         tokio::time::timeout(STOPPED_WITHIN, stopped).await.map_err(|_| RestoreError::StillServing)
     }
 
-    async fn accounts(&self, begun: &mut Begun, state: Vec<u8>, told: &mut Restored) -> Result<(), RestoreError> {
+    async fn accounts(&self, begun: &mut Begun, state: Vec<u8>, totals: &mut Restored) -> Result<(), RestoreError> {
         let backup = begun.backup;
         let (_, steps) = decoded(move || account_steps(backup, &state)).await?;
         let mut count = 0;
         for step in steps {
             let RestoreStep::Accounts { number, items, .. } = &step else { continue };
             count = number + 1;
-            told.accounts += items.len() as u64;
+            totals.accounts += items.len() as u64;
             if *number >= begun.accounts {
                 self.step(step).await?;
             }
@@ -151,14 +151,14 @@ impl Restoring {
         begun: &Begun,
         partition: PartitionId,
         state: Vec<u8>,
-        told: &mut Restored,
+        totals: &mut Restored,
     ) -> Result<(), RestoreError> {
         let backup = begun.backup;
         let next = begun.partitions.get(usize::from(partition.0)).copied().unwrap_or_default();
         let (time, parts) = decoded(move || partition_parts(backup, &state)).await?;
         for part in parts {
-            told.clients += part.clients.len() as u64;
-            told.messages += part.messages.len() as u64;
+            totals.clients += part.clients.len() as u64;
+            totals.messages += part.messages.len() as u64;
             if part.number >= next {
                 self.propose(begun, partition, time, part).await?;
             }
@@ -187,7 +187,7 @@ impl Restoring {
 
     async fn complete(&self, begun: &Begun) -> Result<(), RestoreError> {
         let backup = begun.backup;
-        // While members of an earlier release serve, nobody is told.
+        // While members of an earlier release serve, nobody is notified.
         let succeed = LivenessChange::Succeed { cluster_id: begun.cluster_id.clone() };
         let succeed = ClusterChange::Liveness(Box::new(succeed));
         self.replication.cluster().change(&succeed, PART_WITHIN).await.map_err(|_| RestoreError::Unavailable)?;

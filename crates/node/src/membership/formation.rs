@@ -23,7 +23,7 @@ const JOIN_WITHIN: Duration = Duration::from_secs(4);
 /// The reason for waiting is logged again after this many rounds.
 const SAY_WHY_EVERY: u32 = 50;
 
-/// What this node tells whoever asks, before and after it belongs to a cluster.
+/// What this node reports about itself, before and after it belongs to a cluster.
 #[derive(Default)]
 pub(crate) struct Greeting {
     bytes: ArcSwap<Vec<u8>>,

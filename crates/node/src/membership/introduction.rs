@@ -20,7 +20,7 @@ use tokio::time::Instant;
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 /// Pause before the members are asked again whether another process still lives.
 const ASK_EVERY: Duration = Duration::from_millis(250);
-/// What an answer may have been under way, beside the time that it tells.
+/// What an answer may have been under way, beside the time that it reports.
 const ON_THE_WAY: Duration = Duration::from_millis(500);
 
 /// This process as it introduces itself.

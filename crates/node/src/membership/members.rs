@@ -1,5 +1,5 @@
 //! What this node does when the members change: links and streams to those there are, its share of the instance's
-//! limits, and what it tells newcomers.
+//! limits, and what it announces to newcomers.
 
 use crate::{
     config::Config,
@@ -35,7 +35,7 @@ impl Members {
         watch.mark_changed();
         let mut known: BTreeMap<NodeId, String> = BTreeMap::new();
         let mut standings = None;
-        let mut told = None;
+        let mut announced = None;
         let mut shared_by = 0;
         loop {
             tokio::select! {
@@ -53,10 +53,10 @@ impl Members {
             if formed.is_none() {
                 continue;
             }
-            if formed != told {
+            if formed != announced {
                 let hello = Hello { formed: formed.clone(), ..self.hello.clone() };
                 match self.greeting.set(&hello) {
-                    Ok(()) => told = formed,
+                    Ok(()) => announced = formed,
                     Err(error) => tracing::error!(%error, "newcomers are told of the members as they were"),
                 }
             }

@@ -87,7 +87,7 @@ pub fn check_cheap(watch: &mut InvariantWatch, state: &PartitionState) -> Result
 /// Holds one entry against the present record of its client, which may be further on.
 fn agrees_with_record(entry: &FeedEntry, state: &PartitionState) -> Result<(), Violation> {
     let (id, at) = (&entry.client_id, entry.position);
-    // Ended and forgotten since, or lost; the counts tell which.
+    // Ended and forgotten since, or lost; the counts show which.
     let Some(record) = state.record(id.as_str()) else { return Ok(()) };
     holds("epochs_only_grow", entry.epoch <= record.epoch, || format!("{id} has an epoch older than told at {at}"))?;
     holds("fenced_owner_is_never_online", !record.online() || !state.is_fenced(record.owner), || {

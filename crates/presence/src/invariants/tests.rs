@@ -130,7 +130,7 @@ fn a_feed_out_of_step_with_the_log_is_noticed() {
     assert_eq!(broken(|state| state.timeline.feed.age_ms_max = 4_999), "feed_follows_the_log");
     assert_eq!(broken(|state| state.timeline.applied = LogIndex(1)), "feed_follows_the_log");
     assert_eq!(broken(|state| state.timeline.feed.last = None), "feed_follows_the_log");
-    let untold = |state: &mut PartitionState| {
+    let missing_from_feed = |state: &mut PartitionState| {
         let (records, mut endings) = state.endings();
         let record = records.get_mut("a").unwrap();
         endings.end(
@@ -143,7 +143,7 @@ fn a_feed_out_of_step_with_the_log_is_noticed() {
         state.timeline.feed.last = state.timeline.feed.entries.back().map(|entry| entry.position);
     };
     // Also the one who reads the feed believes in an owner that is none.
-    assert_eq!(broken(untold), "one_owner_per_client");
+    assert_eq!(broken(missing_from_feed), "one_owner_per_client");
 }
 
 #[test]

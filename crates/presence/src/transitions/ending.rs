@@ -1,4 +1,4 @@
-//! How an online claim ends: the record turns offline, the feed tells it, and the will it owes fires, waits or is
+//! How an online claim ends: the record turns offline, the feed records it, and the will it owes fires, waits or is
 //! cancelled.
 //!
 //! What does not belong here: who may end a claim (`claim.rs`, `fence.rs`).

@@ -1,5 +1,5 @@
 //! What a new cluster's partition takes over from a backup of another's: clients that are known and that nobody holds,
-//! and an epoch counter ahead of all that were ever told.
+//! and an epoch counter ahead of all that were ever issued.
 //!
 //! What does not belong here: in which order parts of a backup come and which count (the log's shell), and the file.
 

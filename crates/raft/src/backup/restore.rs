@@ -249,10 +249,10 @@ mod tests {
         let items: Vec<RestoredItem> = users.map(RestoredItem::User).collect();
         let steps: Vec<RestoreStep> = in_steps(BACKUP, items.clone().into_iter()).collect();
         assert!(steps.len() > 2 && steps.iter().all(|step| size(step) < RESTORE_PART_BYTES + 100_000));
-        let told = steps.into_iter().enumerate().flat_map(|(place, step)| match step {
+        let flattened = steps.into_iter().enumerate().flat_map(|(place, step)| match step {
             RestoreStep::Accounts { number, items, .. } if number as usize == place => items,
             other => panic!("{other:?}"),
         });
-        assert!(told.eq(items));
+        assert!(flattened.eq(items));
     }
 }

@@ -15,15 +15,15 @@ use rollcall_types::{FeedPosition, GroupId, LogIndex, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-/// What followers tell.
+/// Receives what feed followers read.
 pub trait FeedSink: Send + Sync + 'static {
     /// Entries in the order of the log. Never blocks.
     fn entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]);
     /// Entries up to this place are lost to this reader: look at the state afresh. What is still kept follows.
     fn gap(&self, partition: PartitionId, until: FeedPosition);
-    /// Entries that come behind this place are told, and none that came before. Never blocks.
+    /// Entries that come behind this place are delivered, and none that came before. Never blocks.
     fn began(&self, _partition: PartitionId, _at: FeedPosition) {}
-    /// All entries up to this place were told, or came before it all began, or are in a gap. Never blocks.
+    /// All entries up to this place were delivered, or came before it all began, or are in a gap. Never blocks.
     fn through(&self, _partition: PartitionId, _position: FeedPosition) {}
 }
 
@@ -167,7 +167,7 @@ fn look(state: &PartitionState, applied: LogIndex, cursor: Option<FeedPosition>,
             };
             FeedRead { entries, gap: false, last }
         }
-        // What is still kept is told: it begins right behind what fell out last.
+        // What is still kept is delivered: it begins right behind what fell out last.
         Err(gap) => FeedRead { entries: Vec::new(), gap: true, last: gap.last_dropped },
     }
 }

@@ -1,4 +1,4 @@
-//! All feeds as readers on this node see them: from what the followers were told, further back from the replica here or
+//! All feeds as readers on this node see them: from what the followers received, further back from the replica here or
 //! from a peer, and how far a quorum says they have come.
 
 pub(crate) mod follower;
@@ -36,7 +36,7 @@ pub struct Feeds {
     groups: Arc<Groups>,
     windows: BTreeMap<PartitionId, Mutex<FeedWindow>>,
     /// Moves whenever there may be something to read.
-    told: watch::Sender<u64>,
+    updates: watch::Sender<u64>,
     /// To the task that asks for a quorum's word.
     asking: mpsc::Sender<oneshot::Sender<Confirmed>>,
     stop: CancellationToken,
@@ -53,7 +53,7 @@ impl Feeds {
         let windows = partitions.iter().map(|partition| (*partition, Mutex::default())).collect();
         let (asking, asked) = mpsc::channel(CONFIRMATIONS_WAITING_MAX);
         let run = confirm_together(reads, partitions, asked);
-        (Feeds { groups, windows, told: watch::Sender::new(0), asking, stop }, run)
+        (Feeds { groups, windows, updates: watch::Sender::new(0), asking, stop }, run)
     }
 
     fn window(&self, partition: PartitionId, change: impl FnOnce(&mut FeedWindow)) {
@@ -62,8 +62,8 @@ impl Feeds {
         }
     }
 
-    fn tell(&self) {
-        self.told.send_modify(|turn| *turn = turn.wrapping_add(1));
+    fn wake_readers(&self) {
+        self.updates.send_modify(|turn| *turn = turn.wrapping_add(1));
     }
 
     /// One look at every partition, side by side, without waiting.
@@ -138,10 +138,10 @@ impl PresenceFeeds for Feeds {
     async fn next(&self, after: &[FeedPosition], limit: usize, within: Duration) -> Result<FeedBatch, FeedError> {
         self.groups.answering().map_err(|_| FeedError::NotReady)?;
         let until = Instant::now() + within;
-        let mut told = self.told.subscribe();
+        let mut updates = self.updates.subscribe();
         let mut cursors = after.to_vec();
         loop {
-            told.borrow_and_update();
+            updates.borrow_and_update();
             let batch = self.look(&cursors, limit).await?;
             let now = Instant::now();
             if !batch.entries.is_empty() || now >= until {
@@ -152,7 +152,7 @@ impl PresenceFeeds for Feeds {
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return Err(FeedError::NotReady),
-                _ = timeout_at(again, told.changed()) => {}
+                _ = timeout_at(again, updates.changed()) => {}
             }
             if !batch.unread.is_empty() && Instant::now() >= again {
                 // Who reads is to know that there is something that cannot be read.
@@ -182,12 +182,12 @@ impl PresenceFeeds for Feeds {
 impl FeedSink for Feeds {
     fn entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
         self.window(partition, |window| window.push(entries, FEED_WINDOW_ENTRIES));
-        self.tell();
+        self.wake_readers();
     }
 
     fn gap(&self, partition: PartitionId, _until: FeedPosition) {
         self.window(partition, FeedWindow::begin_afresh);
-        self.tell();
+        self.wake_readers();
     }
 
     fn began(&self, partition: PartitionId, at: FeedPosition) {

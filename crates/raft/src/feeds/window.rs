@@ -1,4 +1,4 @@
-//! The newest part of one partition's feed as this node's follower was told it: many readers share it, whether or not the
+//! The newest part of one partition's feed as this node's follower received it: many readers share it, whether or not the
 //! partition has a replica here.
 //!
 //! What does not belong here: reading what came before (`feed_follower`), waiting (`feeds`).
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stands_before_the_window_is_told_so_and_nobody_misses_an_entry() {
+    fn who_stands_before_the_window_is_notified_and_nobody_misses_an_entry() {
         let mut window = FeedWindow::default();
         assert_eq!(window.after(at(5, 0), 10), Seen::Before, "nothing is known yet");
         window.reached(at(5, u32::MAX));

@@ -305,7 +305,7 @@ impl GroupHandle {
         sent.is_some_and(|sent| sent.elapsed() <= READ_TRY)
     }
 
-    /// How many committed entries are not applied here, as far as the leader has told; `None` while it has told nothing,
+    /// How many committed entries are not applied here, as far as the leader has reported; `None` while it has reported nothing,
     /// since this replica was opened.
     #[must_use]
     pub fn behind(&self) -> Option<u64> {
@@ -356,7 +356,7 @@ fn raft_config(config: &GroupsConfig) -> Result<openraft::Config, GroupError> {
         purge_batch_size: 1024,
         enable_pre_vote: Some(true),
         // A leader sends entries before its own disk has them. Back from a crash without them it would give their
-        // positions to others in the same term, and followers could not tell; its read points would not know what it
+        // positions to others in the same term, and followers could not detect it; its read points would not know what it
         // had sent, either. So it has to be elected, in a new term.
         enable_leader_restore: Some(false),
         // A committed position is saved, so a restarted replica recovers by itself up to it.

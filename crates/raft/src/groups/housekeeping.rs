@@ -21,7 +21,7 @@ use rollcall_types::{ClusterTime, GroupId, Owner};
 use std::{ops::Bound, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
-/// Tells where a group stands here.
+/// Reports where a group stands here.
 struct Gauges {
     leader: metrics::Gauge,
     applied: metrics::Gauge,
@@ -43,7 +43,7 @@ impl Gauges {
     }
 }
 
-/// Tells where the cluster group stands here, and whether its promises hold, until stopped. What else it needs is the
+/// Reports the cluster group's local state, and whether its invariants hold, until stopped. What else it needs is the
 /// controller's business.
 pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationToken) {
     let gauges = Gauges::new(GroupId::CLUSTER);
@@ -66,7 +66,7 @@ pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationT
     }
 }
 
-/// Every node tells, so that a member is missed that nobody scrapes any more. A drained one is down on purpose.
+/// Every node reports, so that a member is missed that nobody scrapes any more. A drained one is down on purpose.
 fn count_members(state: &ClusterState) {
     let alive = state.alive_incarnations().count();
     let down = state.members().iter().filter(|(node, member)| member.alive().is_none() && !state.is_draining(**node));
@@ -220,9 +220,11 @@ mod tests {
         let few = vec![Housekeeping::Fence { node: NodeId(2), up_to: Incarnation(1) }];
         assert_eq!(feed_bound(&state, &few, WANTED, state.time()), None, "enough for so few");
         step(&mut state, 2001, few);
-        let told = state.feed().after(read_up_to, usize::MAX).unwrap();
-        assert_eq!(told.len(), 1010);
-        assert!(told.iter().all(|entry| entry.transition == Transition::Disconnected(DisconnectReason::NodeLost)));
+        let feed_entries = state.feed().after(read_up_to, usize::MAX).unwrap();
+        assert_eq!(feed_entries.len(), 1010);
+        assert!(
+            feed_entries.iter().all(|entry| entry.transition == Transition::Disconnected(DisconnectReason::NodeLost))
+        );
 
         // Its readers have time; then it is as long as wanted again.
         let later = |ms| ClusterTime(2001 + ms);
@@ -231,7 +233,7 @@ mod tests {
         step(&mut state, 3000, vec![bound]);
         assert_eq!(state.feed().len(), 100);
         assert_eq!(feed_bound(&state, &[], WANTED, later(FEED_ROOM_KEPT_MS * 2)), None);
-        // Another wish of whoever leads is followed.
+        // The leader's new bound is applied.
         assert_eq!(feed_bound(&state, &[], 200, later(0)), Some(Housekeeping::BoundFeed { entries_max: 200 }));
     }
 }

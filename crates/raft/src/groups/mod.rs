@@ -122,7 +122,7 @@ impl Groups {
     /// kept open.
     #[must_use]
     pub fn writes(&self, version: u8) -> bool {
-        // Right after a start nobody has told yet, but the log has.
+        // Right after a start no member has reported its version yet, but the log shows it.
         version <= self.config.format_version_max
             && (version <= self.read_by_all.load(Ordering::Relaxed)
                 || version <= self.cluster.replica.read().state.format_version_in_use())

@@ -22,7 +22,7 @@ pub(crate) struct Violations {
 impl Violations {
     /// None yet.
     pub(crate) fn new(group: GroupId) -> Self {
-        // Counters that stand at zero from the start let an alert tell "none" from "not looked".
+        // Counters that stand at zero from the start let an alert distinguish "none" from "not looked".
         let partition = partition_invariants::ALL.iter().map(|(name, _)| *name);
         for name in partition.chain(cluster_invariants::ALL) {
             count(name, 0);
@@ -30,7 +30,7 @@ impl Violations {
         Violations { group, broken: Mutex::default() }
     }
 
-    /// Counts a violation. The first one of each promise is logged; its detail may name a client, so it is told below
+    /// Counts a violation. The first one of each invariant is logged; its detail may name a client, so it is logged below
     /// info level and nowhere else.
     fn found(&self, invariant: &'static str, detail: &str) {
         count(invariant, 1);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_promise_is_counted_by_its_name_and_told_without_what_clients_sent() {
+    fn a_broken_promise_is_counted_by_its_name_and_logged_without_what_clients_sent() {
         let recorder = PrometheusBuilder::new().build_recorder();
         metrics::with_local_recorder(&recorder, || {
             let counted = |name: &str, times: u64| {

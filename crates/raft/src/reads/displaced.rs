@@ -32,7 +32,7 @@ pub(crate) async fn have_ended(groups: &Groups, partition: PartitionId, displace
     join_all(displaced.iter().map(ask)).await.into_iter().all(|heard| heard)
 }
 
-/// Tells another node that a claim of its own has ended.
+/// Notifies another node that a claim of its own has ended.
 pub(crate) async fn notify(
     groups: &Groups,
     owner: NodeId,

@@ -20,17 +20,17 @@ impl Default for Living {
 }
 
 impl Living {
-    /// The leader has told of whom it has not heard lately, while leases last so long.
-    pub fn told(&self, unheard: impl IntoIterator<Item = (Owner, u32)>, terms: LeaseTerms) {
-        self.change(Some(terms), |signs| signs.told(boot_time(), unheard));
+    /// Records the leader's report of silent nodes, and the lease terms in force.
+    pub fn record_report(&self, unheard: impl IntoIterator<Item = (Owner, u32)>, terms: LeaseTerms) {
+        self.change(Some(terms), |signs| signs.record_report(boot_time(), unheard));
     }
 
-    /// Leaders are to tell from now on.
+    /// Expects reports from leaders from now on.
     pub fn begin(&self, terms: LeaseTerms) {
         self.change(Some(terms), |signs| signs.begin(boot_time()));
     }
 
-    /// The leader is of a release that does not tell.
+    /// The leader is of a release that sends no reports.
     pub fn unknown(&self) {
         self.change(None, SignsOfLife::unknown);
     }
@@ -43,24 +43,24 @@ impl Living {
         self.sure_until.store(until, Ordering::Release);
     }
 
-    /// What was told, for whoever leads next.
+    /// The reports received, for the next leader.
     #[must_use]
     pub fn signs(&self) -> SignsOfLife {
         self.known.lock().0.clone()
     }
 
-    /// How long ago a leader told last, in milliseconds; `None` where none does.
+    /// How long ago a leader reported last, in milliseconds; `None` where none does.
     #[must_use]
-    pub fn told_ago_ms(&self) -> Option<u64> {
-        self.known.lock().0.told_at().map(|at| boot_time().since(at))
+    pub fn report_age_ms(&self) -> Option<u64> {
+        self.known.lock().0.reported_at().map(|at| boot_time().since(at))
     }
 
-    /// How long ago the leader heard of the incarnation, at most, in milliseconds; `None` while nobody tells.
+    /// How long ago the leader heard of the incarnation, at most, in milliseconds; `None` while nobody reports.
     #[must_use]
     pub fn heard_ago_ms_at_most(&self, owner: Owner) -> Option<u64> {
         let known = self.known.lock();
-        let (now, told_at) = (boot_time(), known.0.told_at()?);
-        let lately = now.since(told_at) + known.1?.silent_after_ms();
+        let (now, reported_at) = (boot_time(), known.0.reported_at()?);
+        let lately = now.since(reported_at) + known.1?.silent_after_ms();
         Some(known.0.unheard_since(owner).map_or(lately, |since| now.since(since)))
     }
 
@@ -88,13 +88,13 @@ mod tests {
         let terms = LeaseTerms::new(250).unwrap();
         let owner = |node| Owner { node: NodeId(node), incarnation: Incarnation(1) };
         assert!(!living.doubts(NodeId(1)), "nobody tells");
-        living.told([(owner(1), 1_250), (owner(2), 100)], terms);
+        living.record_report([(owner(1), 1_250), (owner(2), 100)], terms);
         assert!(living.doubts(NodeId(1)));
         assert!(!living.doubts(NodeId(2)) && !living.doubts(NodeId(3)));
         // What a new leader has not heard of yet does not begin anew.
-        living.told([(owner(1), 0)], terms);
+        living.record_report([(owner(1), 0)], terms);
         assert!(living.doubts(NodeId(1)));
-        living.told([], terms);
+        living.record_report([], terms);
         assert!(!living.doubts(NodeId(1)));
     }
 }

@@ -58,7 +58,7 @@ pub(crate) enum SeenWhat {
 }
 
 impl SeenWhat {
-    /// The nodes of all who are told as online.
+    /// The nodes of all who are reported as online.
     fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         let (statuses, one, page) = match self {
             SeenWhat::Statuses(statuses) => (&statuses[..], None, &[][..]),
@@ -152,7 +152,7 @@ impl PresenceReads {
         Ok(seen)
     }
 
-    /// Claims that others have ended, of clients that are told as offline, and whose owners may not have heard of it.
+    /// Claims that others have ended, of clients that are reported as offline, and whose owners may not have heard of it.
     fn displaced(
         &self,
         partition: PartitionId,

@@ -269,8 +269,8 @@ mod tests {
         let answers = || BTreeMap::from([(PartitionId(0), seen(7, &[10])), (PartitionId(1), seen(9, &[20, 21, 22]))]);
         let name = |node: NodeId| (node.0 != 21).then(|| NodeName(format!("n{}", node.0)));
         let ordered = in_order(&partitions, answers(), name).unwrap();
-        let told: Vec<_> = ordered.iter().map(|a| (a.partition.0, a.index.0, a.epoch.unwrap().0)).collect();
-        assert_eq!(told, [(1, 9, 20), (0, 7, 10), (1, 9, 21), (1, 9, 22)]);
+        let actual: Vec<_> = ordered.iter().map(|a| (a.partition.0, a.index.0, a.epoch.unwrap().0)).collect();
+        assert_eq!(actual, [(1, 9, 20), (0, 7, 10), (1, 9, 21), (1, 9, 22)]);
         assert_eq!(ordered[0].node, Some(NodeName("n20".into())));
         assert_eq!(ordered[2].node, None);
     }

@@ -4,7 +4,7 @@
 //! The proof of leadership is a **term check**. Every voter that leaves a term first raises its saved term, before it
 //! grants or casts a vote (`rollcall_storage::LogStore::saved_term`). So when, at some moment after the question was
 //! put, each voter of a quorum still had a saved term no higher than the leader's, no later leader had been elected
-//! at that moment, and this leader's commit position covers all that anybody had been told by then. The asker is
+//! at that moment, and this leader's commit position covers all that had been acknowledged by then. The asker is
 //! such a voter itself, and its saved term, read after its questions arrived, travels with the request: with three
 //! replicas one round trip is enough. Otherwise the other voters are asked (`term_check`).
 //!

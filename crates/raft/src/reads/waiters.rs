@@ -91,10 +91,10 @@ impl FeedSink for Waiters {
     }
 }
 
-/// One follower for all of them, each told in this order.
-pub(crate) struct TellAll(pub(crate) Vec<Arc<dyn FeedSink>>);
+/// Lets several sinks share one follower; they are called in order.
+pub(crate) struct FanOutSink(pub(crate) Vec<Arc<dyn FeedSink>>);
 
-impl FeedSink for TellAll {
+impl FeedSink for FanOutSink {
     fn entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
         self.0.iter().for_each(|sink| sink.entries(partition, entries));
     }

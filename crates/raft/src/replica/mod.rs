@@ -128,7 +128,7 @@ impl<S: Replicated> Replica<S> {
         self.clock.lock().at(boot_time())
     }
 
-    /// Real time now, as this replica tells it.
+    /// Real time now, as this replica estimates it.
     pub fn real_now(&self) -> ClusterTime {
         ClusterTime(self.now().0.saturating_add_signed(self.real_time_ahead_ms.load(Ordering::Relaxed)))
     }

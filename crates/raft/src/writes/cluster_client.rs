@@ -20,7 +20,7 @@ use tokio::time::Instant;
 /// Proposes changes of the cluster state.
 pub struct ClusterClient {
     groups: Arc<Groups>,
-    /// What the members read, as they told this node while it led: the newest format version by incarnation.
+    /// What the members read, as they reported to this node while it led: the newest format version by incarnation.
     reads: Mutex<BTreeMap<NodeId, (Incarnation, u8)>>,
 }
 
@@ -50,7 +50,7 @@ impl ClusterClient {
         self.reads.lock().insert(member.node, (member.incarnation, version));
     }
 
-    /// Whether all who serve could read a change of this format version; `None` until each has told.
+    /// Whether all who serve could read a change of this format version; `None` until each has reported.
     fn is_read_by_all(&self, version: u8) -> Option<bool> {
         let applied = self.groups.cluster().replica.read();
         if version <= applied.state.format_version_in_use() {
@@ -66,7 +66,7 @@ impl ClusterClient {
         version <= self.groups.config().format_version_max && self.is_read_by_all(version) == Some(true)
     }
 
-    /// The newest format version of changes that all who serve read, as far as they have told this node while it led.
+    /// The newest format version of changes that all who serve read, as far as they have reported to this node while it led.
     #[must_use]
     pub fn read_by_all(&self) -> u8 {
         let newer = (FORMAT_VERSION_READ_BY_ALL..=CLUSTER_FORMAT_VERSION).rev();
@@ -181,7 +181,7 @@ impl ClusterClient {
     }
 }
 
-/// Whether these members, of whom some have told what they read, read this version. A member that is away and does not is
+/// Whether these members, of whom some have reported what they read, read this version. A member that is away and does not is
 /// none of them: it refuses to go on when it meets the change, and says that it must be upgraded.
 fn is_read_by(
     members: impl Iterator<Item = (NodeId, Incarnation)>,
@@ -191,8 +191,8 @@ fn is_read_by(
     if version <= FORMAT_VERSION_READ_BY_ALL {
         return Some(true);
     }
-    let told = |(node, incarnation)| reads.get(&node).filter(|(of, _)| *of == incarnation).map(|(_, known)| *known);
-    let known: Vec<Option<u8>> = members.map(told).collect();
+    let reported = |(node, incarnation)| reads.get(&node).filter(|(of, _)| *of == incarnation).map(|(_, known)| *known);
+    let known: Vec<Option<u8>> = members.map(reported).collect();
     if known.iter().flatten().any(|known| *known < version) {
         return Some(false);
     }
@@ -212,19 +212,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_waits_until_all_who_serve_have_told_that_they_read_it() {
+    fn a_change_waits_until_all_who_serve_have_reported_that_they_read_it() {
         let (first, second) = ((NodeId(1), Incarnation(4)), (NodeId(2), Incarnation(7)));
         let asked = |version, reads: &[(NodeId, (Incarnation, u8))]| {
             is_read_by([first, second].into_iter(), version, &reads.iter().copied().collect())
         };
-        let told = |(node, incarnation): (NodeId, Incarnation), version| (node, (incarnation, version));
+        let reported = |(node, incarnation): (NodeId, Incarnation), version| (node, (incarnation, version));
         assert_eq!(asked(2, &[]), Some(true), "every release reads it");
-        assert_eq!(asked(3, &[told(first, 3)]), None, "nobody knows of the second");
-        assert_eq!(asked(3, &[told(first, 3), told(second, 3)]), Some(true));
-        assert_eq!(asked(3, &[told(second, 2)]), Some(false), "one is enough");
+        assert_eq!(asked(3, &[reported(first, 3)]), None, "nobody knows of the second");
+        assert_eq!(asked(3, &[reported(first, 3), reported(second, 3)]), Some(true));
+        assert_eq!(asked(3, &[reported(second, 2)]), Some(false), "one is enough");
         // What an earlier process said does not count: its program may have been replaced.
         let before = (second.0, Incarnation(6));
-        assert_eq!(asked(3, &[told(first, 3), told(before, 3)]), None);
+        assert_eq!(asked(3, &[reported(first, 3), reported(before, 3)]), None);
         assert_eq!(is_read_by(std::iter::empty(), 9, &BTreeMap::new()), Some(true), "nobody serves");
     }
 }

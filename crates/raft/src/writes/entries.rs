@@ -88,7 +88,7 @@ impl Run {
             }
             return None;
         }
-        // Before anything that happens from now on, so that its time is told rightly.
+        // Before anything that happens from now on, so that its time is reported correctly.
         let real_time = self.replica.real_time_to_note().map(|ahead_ms| Housekeeping::RealTime { ahead_ms });
         let housekeeping = real_time.into_iter().filter(|step| self.groups.writes(step.format_version())).collect();
         let mut command = PartitionCommand { at: self.replica.now(), batches: Vec::new(), housekeeping };

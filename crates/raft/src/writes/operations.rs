@@ -291,7 +291,7 @@ fn operation(queued: &Queued, guarded: bool) -> Operation {
     }
 }
 
-/// Tells the waiter. Returns the release of a claim that nobody waits for any more.
+/// Notifies the waiter. Returns the release of a claim that nobody waits for any more.
 fn answer(queued: Queued, outcome: Outcome) -> Option<Queued> {
     match queued {
         Queued::Claim(details, reply, _) => {

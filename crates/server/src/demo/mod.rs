@@ -46,8 +46,8 @@ pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
             .prefix("rollcall-demo-")
             .tempdir()
             .map_err(|error| Failure::io("cannot make a temporary folder", &error))?;
-        let told = tokio::select! {
-            told = tell(&folder, arguments.once) => told,
+        let outcome = tokio::select! {
+            outcome = run_story(&folder, arguments.once) => outcome,
             request = stops.next() => {
                 output::line(format_args!("\n{request}: the demo ends"))?;
                 match arguments.once {
@@ -56,21 +56,21 @@ pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
                 }
             }
         };
-        if told.is_err() {
+        if outcome.is_err() {
             show_logs(folder.path());
         }
-        told
+        outcome
     })
 }
 
-async fn tell(folder: &TempDir, once: bool) -> Result<(), Failure> {
+async fn run_story(folder: &TempDir, once: bool) -> Result<(), Failure> {
     output::line(format_args!(
         "Three nodes on loopback, data under {}, user {USERNAME}, password {PASSWORD}",
         folder.path().display()
     ))?;
     let nodes = start_cluster(folder.path()).await?;
     let mut story = Story::new(nodes);
-    story.tell().await?;
+    story.play().await?;
     if once {
         output::line("All of it held.")?;
     } else {

@@ -142,7 +142,7 @@ impl NodeProcess {
 
 impl Drop for NodeProcess {
     fn drop(&mut self) {
-        // Nobody is left to be told.
+        // There is no caller to report a failure to.
         let _ = self.kill();
     }
 }

@@ -43,8 +43,8 @@ impl Story {
         Story { nodes, devices: Devices::default(), truth: BTreeMap::new() }
     }
 
-    /// Tells it from beginning to end; the first answer that is wrong or too late ends it.
-    pub(super) async fn tell(&mut self) -> Result<(), Failure> {
+    /// Runs the story from beginning to end; the first answer that is wrong or too late ends it.
+    pub(super) async fn play(&mut self) -> Result<(), Failure> {
         output::line("\nSix devices connect, two to each node.")?;
         for (place, id) in IDS[..6].iter().enumerate() {
             self.arrive(id, place % self.nodes.len()).await?;

@@ -36,7 +36,7 @@ pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
         // Standard output is the backup's.
         match arguments.api.json {
             true => output::complain(checked.object(None)),
-            false => output::complain(checked.told()),
+            false => output::complain(checked.summary()),
         }
         return Ok(());
     }
@@ -45,7 +45,7 @@ pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
         return Err(Failure::new(format!("{} is there already; --force replaces it", path.display())));
     }
     let checked = Unfinished::beside(path)?.filled(|file| copy(&mut source(&api)?, file))?;
-    let sentence = format!("{}: {}", path.display(), checked.told());
+    let sentence = format!("{}: {}", path.display(), checked.summary());
     output::done(arguments.api.json, &checked.object(Some(path)), sentence)
 }
 
@@ -91,7 +91,7 @@ struct Checked {
 }
 
 impl Checked {
-    fn told(&self) -> String {
+    fn summary(&self) -> String {
         let BackupHead { id, partitions, cluster_name, .. } = &self.head;
         format!("backup {id} of cluster {cluster_name:?}, {partitions} partitions, {} bytes", self.bytes)
     }
@@ -125,9 +125,9 @@ fn copy(from: &mut impl Read, to: &mut impl Write) -> Result<Checked, Failure> {
         reader.push(&piece[..read]);
         while let Some(part) = reader.part().map_err(|error| Failure::new(error.to_string()))? {
             match part {
-                Part::Head(told) => {
-                    progress.set_length(u64::from(told.groups()));
-                    head = Some(told);
+                Part::Head(decoded) => {
+                    progress.set_length(u64::from(decoded.groups()));
+                    head = Some(decoded);
                 }
                 Part::Group { .. } => progress.inc(1),
                 Part::End => {}
@@ -159,7 +159,7 @@ pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
         Failure::of(failure.sentences().iter().map(|why| format!("{}: {why}", path.display())).collect())
     })?;
     if arguments.check {
-        let sentence = format!("{}: {}, whole", path.display(), checked.told());
+        let sentence = format!("{}: {}, whole", path.display(), checked.summary());
         return output::done(arguments.api.json, &checked.object(Some(path)), sentence);
     }
     let api = Api::with_agent(&arguments.api, web_client::streaming(&arguments.api.url, SILENCE_MAX)?)?;

@@ -1,4 +1,4 @@
-//! `rollcall join` and `rollcall leave`: telling members, and waiting until they have come or gone. Nodes join by
+//! `rollcall join` and `rollcall leave`: instructing members, and waiting until they have come or gone. Nodes join by
 //! themselves, through their seeds; here somebody waits for it.
 
 use super::{Api, Node};
@@ -52,7 +52,6 @@ pub(crate) fn join(arguments: &JoinArguments) -> Result<(), Failure> {
     )
 }
 
-/// Tells a member to leave, and waits where that is asked for.
 pub(crate) fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let name = &arguments.name;
@@ -69,23 +68,23 @@ pub(crate) fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
     output::done(arguments.api.json, &gone, format_args!("{name} has left the cluster"))
 }
 
-/// Looks again and again until nothing is left to wait for, and tells what it waits for whenever that is another. A node
+/// Polls until nothing is left to wait for, and prints what it waits for whenever that changes. A node
 /// that does not answer now may answer in a moment.
 fn wait(arguments: &WaitArguments, look: impl Fn() -> Result<Option<String>, Failure>) -> Result<(), Failure> {
     let until = Instant::now() + Duration::from_secs(arguments.timeout_s);
-    let mut told = String::new();
+    let mut last_printed = String::new();
     loop {
         let waits = match look() {
             Ok(None) => return Ok(()),
             Ok(Some(waits)) => waits,
             Err(failure) => failure.sentences().join("; "),
         };
-        if waits != told {
+        if waits != last_printed {
             output::complain(&waits);
-            told = waits;
+            last_printed = waits;
         }
         if Instant::now() + LOOK_EVERY > until {
-            return Err(Failure::new(format!("not within {} s: {told}", arguments.timeout_s)));
+            return Err(Failure::new(format!("not within {} s: {last_printed}", arguments.timeout_s)));
         }
         #[allow(clippy::disallowed_methods, reason = "another process is asked, which tells nobody of changes")]
         thread::sleep(LOOK_EVERY);

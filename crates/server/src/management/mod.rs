@@ -85,7 +85,6 @@ fn row(node: &Node) -> Vec<String> {
     ]
 }
 
-/// Tells a member to serve nobody, or to serve again.
 pub(crate) fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     let name = &arguments.name;
     let path = format!("nodes/{name}/drain");

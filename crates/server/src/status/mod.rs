@@ -20,7 +20,7 @@ use std::{
 const BATCH_IDS: usize = 1000;
 /// Bytes of them from which on no further one is taken: one call takes 1 MiB, quotes and escapes included.
 const BATCH_BYTES: usize = 256 * 1024;
-/// So few are asked about one by one, at the same time: that tells the read position of each as well.
+/// So few are asked about one by one, at the same time: that returns the read position of each as well.
 const ONE_BY_ONE_MAX: usize = 16;
 /// From so many ids on, a progress bar is worth its line.
 const PROGRESS_IDS_MIN: usize = 64;

@@ -21,7 +21,7 @@ pub(super) fn json_line(event: &Event) -> String {
     json!({ "id": event.id, "event": event.kind, "data": data }).to_string()
 }
 
-/// An event as columns; `None` for one that tells of no client.
+/// An event as columns; `None` for one that concerns no client.
 pub(super) fn columns(event: &Event) -> Option<String> {
     let shown: Shown = serde_json::from_str(&event.data).ok()?;
     let state = if shown.online { "online" } else { "offline" };

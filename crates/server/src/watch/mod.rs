@@ -78,9 +78,9 @@ impl<'a> Watch<'a> {
         let mut reached = false;
         let mut place = 0;
         loop {
-            let mut told = false;
-            let over = self.follow(place, &mut told, sink)?;
-            if told {
+            let mut received = false;
+            let over = self.follow(place, &mut received, sink)?;
+            if received {
                 (failed, reached) = (0, true);
             }
             let url = &self.arguments.url[place];
@@ -112,7 +112,7 @@ impl<'a> Watch<'a> {
     }
 
     /// Follows one node's stream as far as it goes.
-    fn follow(&mut self, place: usize, told: &mut bool, sink: &mut Sink<'_>) -> Result<Over, Failure> {
+    fn follow(&mut self, place: usize, received: &mut bool, sink: &mut Sink<'_>) -> Result<Over, Failure> {
         let (agent, target) = (&self.nodes[place], self.target(&self.arguments.url[place]));
         let mut request = agent.get(target).header("Accept", "text/event-stream");
         if let Some(authorization) = &self.authorization {
@@ -137,7 +137,7 @@ impl<'a> Watch<'a> {
                 }
                 Err(error) => return Ok(Over::Ended(format!("the stream broke off: {error}"))),
             };
-            *told = true;
+            *received = true;
             if let Some(id) = &event.id {
                 self.from = Some(id.clone()).filter(|id| !id.is_empty());
             }

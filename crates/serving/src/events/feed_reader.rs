@@ -1,5 +1,5 @@
 //! What this node does with the partitions' feeds: hang up on displaced and kicked epochs of its own, note later claims at
-//! its sessions, and deliver due wills to its subscribers; and tell how far there are events (`feeds.rs`).
+//! its sessions, and deliver due wills to its subscribers; and report how far there are events (`feeds.rs`).
 
 use crate::events::feeds::EventFeeds;
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ pub(crate) struct FeedReader {
 }
 
 impl FeedReader {
-    fn tell_held_will(&self, partition: PartitionId, next: Option<&Arc<FeedEntry>>) {
+    fn deliver_held_will(&self, partition: PartitionId, next: Option<&Arc<FeedEntry>>) {
         let held = self.held_wills.lock().remove(&partition);
         if let Some(held) = held {
             self.will_due(partition, &held, next);
@@ -59,7 +59,7 @@ impl FeedReader {
 
 impl FeedSink for FeedReader {
     fn entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
-        self.tell_held_will(partition, entries.first());
+        self.deliver_held_will(partition, entries.first());
         for (place, entry) in entries.iter().enumerate() {
             match &entry.transition {
                 Transition::Disconnected(reason) if entry.owner.node == self.me => {
@@ -100,7 +100,7 @@ impl FeedSink for FeedReader {
         // Nothing more comes of its entry of the log.
         let is_over = self.held_wills.lock().get(&partition).is_some_and(|held| position > held.position);
         if is_over {
-            self.tell_held_will(partition, None);
+            self.deliver_held_will(partition, None);
         }
         self.events.marks.through(partition, position);
     }

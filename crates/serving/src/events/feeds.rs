@@ -1,5 +1,5 @@
 //! Client events for this node's subscribers: every partition's feed, read from a cursor of its own for as long as somebody
-//! here wants events, so that a leader's change neither leaves an entry out nor tells one twice.
+//! here wants events, so that a leader's change neither leaves an entry out nor delivers one twice.
 //!
 //! What does not belong here: who follows feeds anyway (`feed_reader.rs`, which also says how far there is something to
 //! read), what an event looks like (`contracts`), and the way to a subscriber's queue (`broker`).
@@ -35,11 +35,11 @@ pub(crate) struct EventFeeds {
     groups: Arc<Groups>,
     /// How far the follower of each feed has come; `None` before it began.
     followed: BTreeMap<PartitionId, watch::Sender<Option<Followed>>>,
-    /// How far events were told, for sessions that move.
+    /// How far events were delivered, for sessions that move.
     pub(crate) marks: Arc<EventMarks>,
 }
 
-/// What the follower of a feed was told.
+/// The range that a feed's follower has read.
 #[derive(Clone, Copy)]
 struct Followed {
     /// What comes behind this place.
@@ -102,7 +102,7 @@ impl EventFeeds {
     }
 
     /// Waits until the followers of all feeds have begun: whoever subscribes then gets what is committed afterwards. A feed
-    /// that nobody can be asked for is not waited for long, and its subscribers are told that something is missing.
+    /// that nobody can be asked for is not waited for long, and its subscribers are notified that something is missing.
     pub(crate) async fn began(&self) {
         let all = async {
             for followed in self.followed.values() {
@@ -114,7 +114,7 @@ impl EventFeeds {
         }
     }
 
-    /// Tells events until stopped. Somebody must own it.
+    /// Delivers events until stopped. Somebody must own it.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut partitions = JoinSet::new();
         for (partition, followed) in &self.followed {
@@ -130,17 +130,17 @@ impl EventFeeds {
         let mut patience = Patience::new(Instant::now());
         loop {
             // Looked at before anybody is asked for: whoever subscribes after this misses nothing that comes after it.
-            let told = *followed.borrow_and_update();
-            if let Some(Followed { from, reached }) = told {
+            let latest = *followed.borrow_and_update();
+            if let Some(Followed { from, reached }) = latest {
                 let mut cursor = read.unwrap_or(from);
                 if !self.is_wanted() {
-                    // Never back: what was read ahead of that follower was told.
+                    // Never back: what was read ahead of that follower was delivered.
                     cursor = cursor.max(reached);
                 }
-                self.marks.told(partition, cursor);
+                self.marks.delivered(partition, cursor);
                 while cursor < reached {
                     cursor = self.read_on(partition, cursor, &mut patience).await;
-                    self.marks.told(partition, cursor);
+                    self.marks.delivered(partition, cursor);
                 }
                 read = Some(cursor);
             }
@@ -154,7 +154,7 @@ impl EventFeeds {
         [EventKind::Connected, EventKind::Disconnected].iter().any(|kind| self.broker.wants_event(kind.topic()))
     }
 
-    /// Tells the next entries; the cursor behind them.
+    /// Delivers the next entries; the cursor behind them.
     async fn read_on(&self, partition: PartitionId, from: FeedPosition, patience: &mut Patience) -> FeedPosition {
         let Some(FeedRead { entries, gap, last }) = read_feed(&self.groups, partition, from).await else {
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -170,12 +170,12 @@ impl EventFeeds {
             self.marks.begun(partition, last.position);
         }
         for entry in entries {
-            self.tell(partition, &entry, patience).await;
+            self.deliver_entry(partition, &entry, patience).await;
         }
         last
     }
 
-    async fn tell(&self, partition: PartitionId, entry: &FeedEntry, patience: &mut Patience) {
+    async fn deliver_entry(&self, partition: PartitionId, entry: &FeedEntry, patience: &mut Patience) {
         let node = self.groups.name_of(entry.owner.node);
         let Some(event) = ClientEvent::of(partition, entry, node.as_ref()) else { return };
         let topic = event.kind().topic();
@@ -185,7 +185,7 @@ impl EventFeeds {
         let Some(eased) = self.broker.deliver_event(topic, &entry.client_id, event.to_json()) else { return };
         let began = Instant::now();
         let most = patience.at(began);
-        // Whoever is not waited for any more loses what its queue has no room for, and can tell by prev_epoch.
+        // Whoever is not waited for any more loses what its queue has no room for, and can detect that by prev_epoch.
         if !most.is_zero() {
             let _ = timeout(most, eased).await;
             let now = Instant::now();

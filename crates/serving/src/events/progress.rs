@@ -1,5 +1,4 @@
-//! How far this node has told client events, partition by partition: what a session that moves is held against. Who tells
-//! them is `feeds.rs`.
+//! How far this node has delivered client events in each partition; a session handover waits on it. Delivery is in `feeds.rs`.
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -18,19 +17,19 @@ pub struct EventMarks {
 /// One partition.
 #[derive(Clone, Copy, Default)]
 struct Mark {
-    /// Whoever tells events may go on from here without telling what is before, where nobody wants it.
+    /// Delivery may skip to here while nobody subscribes to events.
     reached: FeedPosition,
     /// There is nothing up to here that was not reached.
     through: FeedPosition,
     /// Events up to here may be on their way to those who were subscribed at that time.
     begun: FeedPosition,
     /// Events up to here are in the queues of the subscribers.
-    told: FeedPosition,
+    delivered: FeedPosition,
 }
 
 impl Mark {
-    fn is_told(&self, until: FeedPosition) -> bool {
-        self.told >= until || (self.through >= until && self.told >= self.reached)
+    fn is_delivered(&self, until: FeedPosition) -> bool {
+        self.delivered >= until || (self.through >= until && self.delivered >= self.reached)
     }
 }
 
@@ -45,14 +44,14 @@ impl EventMarks {
         self.note(partition, |mark| &mut mark.through, at);
     }
 
-    /// Events up to this place are told next.
+    /// Events up to this place are delivered next.
     pub(crate) fn begun(&self, partition: PartitionId, at: FeedPosition) {
         self.note(partition, |mark| &mut mark.begun, at);
     }
 
-    /// Events up to this place were told, or nobody wanted them.
-    pub(crate) fn told(&self, partition: PartitionId, at: FeedPosition) {
-        self.note(partition, |mark| &mut mark.told, at);
+    /// Events up to this place were delivered, or nobody wanted them.
+    pub(crate) fn delivered(&self, partition: PartitionId, at: FeedPosition) {
+        self.note(partition, |mark| &mut mark.delivered, at);
     }
 
     fn note(&self, partition: PartitionId, which: impl FnOnce(&mut Mark) -> &mut FeedPosition, at: FeedPosition) {
@@ -63,9 +62,9 @@ impl EventMarks {
         self.moved.notify_waiters();
     }
 
-    fn is_told(&self, until: &[(PartitionId, FeedPosition)]) -> bool {
+    fn is_delivered(&self, until: &[(PartitionId, FeedPosition)]) -> bool {
         let partitions = self.partitions.lock();
-        until.iter().all(|(partition, until)| partitions.get(partition).is_some_and(|mark| mark.is_told(*until)))
+        until.iter().all(|(partition, until)| partitions.get(partition).is_some_and(|mark| mark.is_delivered(*until)))
     }
 }
 
@@ -82,7 +81,7 @@ impl EventProgress for EventMarks {
             tokio::pin!(moved);
             // From here on nothing is missed.
             moved.as_mut().enable();
-            if self.is_told(until) {
+            if self.is_delivered(until) {
                 return;
             }
             moved.await;
@@ -101,46 +100,46 @@ mod tests {
         FeedPosition { index: LogIndex(index), ordinal: 1 }
     }
 
-    fn is_told(marks: &EventMarks, until: FeedPosition) -> bool {
+    fn is_delivered(marks: &EventMarks, until: FeedPosition) -> bool {
         let until = [(P, until)];
-        let told = std::pin::pin!(EventProgress::told(marks, &until));
-        told.poll(&mut std::task::Context::from_waker(std::task::Waker::noop())).is_ready()
+        let wait = std::pin::pin!(EventProgress::told(marks, &until));
+        wait.poll(&mut std::task::Context::from_waker(std::task::Waker::noop())).is_ready()
     }
 
     #[test]
-    fn what_another_node_tells_from_its_place_on_is_told_here_up_to_it() {
+    fn what_another_node_delivers_from_its_place_on_is_delivered_here_up_to_it() {
         let (old, new) = (EventMarks::default(), EventMarks::default());
         for marks in [&old, &new] {
             marks.reached(P, at(5));
-            marks.told(P, at(5));
+            marks.delivered(P, at(5));
         }
         new.reached(P, at(9));
         assert_eq!(EventProgress::begun(&new), [(P, at(9))], "before anybody is told: nobody may have wanted them");
         new.begun(P, at(12));
         assert_eq!(EventProgress::begun(&new), [(P, at(12))], "read ahead of the follower");
-        assert!(is_told(&old, at(5)) && !is_told(&old, at(9)));
+        assert!(is_delivered(&old, at(5)) && !is_delivered(&old, at(9)));
         old.reached(P, at(9));
         old.through(P, FeedPosition::behind(LogIndex(9)));
-        assert!(!is_told(&old, at(9)), "known, and not told");
-        old.told(P, at(9));
-        assert!(is_told(&old, at(9)) && !is_told(&old, at(12)));
+        assert!(!is_delivered(&old, at(9)), "known, and not told");
+        old.delivered(P, at(9));
+        assert!(is_delivered(&old, at(9)) && !is_delivered(&old, at(12)));
     }
 
     #[test]
     fn where_nothing_happens_nobody_waits_for_an_event() {
         let marks = EventMarks::default();
-        assert!(!is_told(&marks, at(0)), "nothing is known yet");
+        assert!(!is_delivered(&marks, at(0)), "nothing is known yet");
         marks.reached(P, at(5));
-        marks.told(P, at(5));
+        marks.delivered(P, at(5));
         marks.through(P, FeedPosition::behind(LogIndex(20)));
-        assert!(is_told(&marks, at(20)) && !is_told(&marks, at(21)));
+        assert!(is_delivered(&marks, at(20)) && !is_delivered(&marks, at(21)));
     }
 
     #[tokio::test]
     async fn who_waits_is_woken() {
         let marks = EventMarks::default();
         let until = [(P, at(1))];
-        let told = EventProgress::told(&marks, &until);
-        let (_, ()) = tokio::join!(told, async { marks.told(P, at(1)) });
+        let wait = EventProgress::told(&marks, &until);
+        let (_, ()) = tokio::join!(wait, async { marks.delivered(P, at(1)) });
     }
 }

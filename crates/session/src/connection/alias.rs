@@ -12,7 +12,7 @@ const OUTGOING_MAX: u16 = 16;
 pub(crate) struct IncomingAliases(BTreeMap<u16, Arc<str>>);
 
 impl IncomingAliases {
-    /// Puts the topic in, if only the alias was sent, and remembers it otherwise. `most` is the maximum told to the
+    /// Puts the topic in, if only the alias was sent, and remembers it otherwise. `most` is the maximum announced to the
     /// client, and bounds what is remembered.
     pub(crate) fn resolve(&mut self, alias: Option<u16>, message: &mut Message, most: u16) -> Result<(), Fault> {
         let Some(alias) = alias else {
@@ -60,8 +60,8 @@ impl OutgoingAliases {
         Some(OutgoingAlias { alias, is_new })
     }
 
-    /// The packet that would have told the alias was not sent. It is the last one given.
-    pub(crate) fn not_told(&mut self, alias: OutgoingAlias) {
+    /// The packet that would have announced the alias was not sent. It is the last one given.
+    pub(crate) fn not_sent(&mut self, alias: OutgoingAlias) {
         if alias.is_new && usize::from(alias.alias.get()) == self.known.len() {
             self.known.pop();
         }

@@ -26,7 +26,7 @@ pub struct Delivery {
     /// The shared subscription this client was chosen for, by its whole filter; another member is chosen when the session
     /// ends first.
     pub group: Option<Arc<str>>,
-    /// Tells the message from all others, on whichever node it was delivered; 0 when that is not known.
+    /// Identifies the message, on whichever node it was delivered; 0 when that is not known.
     pub id: u64,
     /// What it takes up of the node's memory, where that is counted.
     pub kept: Option<Kept>,

@@ -175,7 +175,7 @@ impl Session {
     /// (MQTT-3.1.2-25).
     pub fn not_sent(&mut self, publish: &OutgoingPublish) {
         if let (Some(link), Some(alias)) = (self.link.as_deref_mut(), publish.alias) {
-            link.aliases.not_told(alias);
+            link.aliases.not_sent(alias);
         }
         if let Some(packet_id) = publish.packet_id {
             self.window.give_up(packet_id);

@@ -69,7 +69,7 @@ pub struct StoredDelivery {
 /// A message under way.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoredUnderWay {
-    /// Tells its packet identifier and its place.
+    /// Determines its packet identifier and its place.
     pub sequence: u64,
     /// The message; absent when PUBREL was sent.
     pub delivery: Option<StoredDelivery>,

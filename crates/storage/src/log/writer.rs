@@ -1,5 +1,5 @@
 //! The one thread that writes for all groups of a node: it takes everything queued, makes one batch per group of it,
-//! flushes and syncs once, writes the witness, and only then tells whoever waits.
+//! flushes and syncs once, writes the witness, and only then notifies whoever waits.
 //!
 //! Order within a group is the order of the queue. A batch carries the group's mark, so a vote, an append, a truncation
 //! and a purge that were taken together become durable in one atomic step.
@@ -236,7 +236,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes everything staged durable, then tells. On an error nothing was acknowledged.
+    /// Makes everything staged durable, then acknowledges. On an error nothing was acknowledged.
     fn commit(&mut self, staged: &mut Staged) -> io::Result<()> {
         let begun = Instant::now();
         #[cfg(feature = "mutants")]

@@ -42,7 +42,7 @@ pub(in crate::management) async fn publish(call: &Call<'_>, request: &mut Reques
     let body_bytes_max = most.saturating_mul(6).saturating_add(BESIDE_PAYLOAD);
     let declared = body::declared_length(request.head().headers());
     let weight = declared.map_or(most, |length| usize::try_from(length).unwrap_or(usize::MAX).min(most));
-    let _seats = changes.payloads.take_many(weight.max(MESSAGE_BYTES_MIN)).ok_or(Problem::TOO_MANY_PUBLISHES)?;
+    let _permits = changes.payloads.take_many(weight.max(MESSAGE_BYTES_MIN)).ok_or(Problem::TOO_MANY_PUBLISHES)?;
     let bytes = body::read(request, body_bytes_max, Problem::MESSAGE_TOO_LARGE).await?;
     let given: Given = serde_json::from_slice(body::json(&bytes)).map_err(|_| Problem::bad_json(BODY))?;
     let client_id = checked(given.client_id.as_deref().unwrap_or(CLIENT_ID), call.worker.client_id_bytes_max)?;

@@ -17,7 +17,6 @@ use tokio::{
     time::sleep,
 };
 
-/// What the clients are told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// Connect, and stay.
@@ -46,7 +45,7 @@ pub(super) struct Clients {
     handshakes: Semaphore,
     pause_max: Duration,
     tally: Mutex<Tally>,
-    /// Told whenever a count moves; one task waits for it.
+    /// Notified whenever a count moves; one task waits for it.
     pub(super) moved: Notify,
 }
 
@@ -71,7 +70,7 @@ pub(super) struct Round {
     pub(super) connack: Latencies,
     /// Tries that did not, by their CONNACK's code or what came instead.
     pub(super) refused: BTreeMap<String, u64>,
-    /// Clients that were told that it is no use.
+    /// Clients that were refused permanently.
     pub(super) given_up: u64,
 }
 
@@ -144,7 +143,7 @@ impl Clients {
         }
     }
 
-    /// Tries until it is connected, or told that it is no use.
+    /// Retries until connected or refused permanently.
     async fn connect(&self, number: u64, round: impl Fn(&mut Tally) -> &mut Round) -> Option<MqttConnection> {
         loop {
             let error = {

@@ -55,7 +55,7 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
     let pause_max = Duration::from_millis(arguments.pause_ms.into());
     let clients = Arc::new(Clients::new(devices, arguments.inflight, pause_max)?);
 
-    let (tell, phase) = watch::channel(Phase::Arrive);
+    let (phase_sender, phase) = watch::channel(Phase::Arrive);
     let mut tasks = JoinSet::new();
     for number in 0..count {
         let fate = match (number < dropped, arguments.stay_away) {
@@ -81,7 +81,7 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
     let servers_before = Usage::of(pids)?;
     let dropped_at = Instant::now();
     // Everybody holds a receiver until the end.
-    let _ = tell.send(Phase::Dropped(dropped_at));
+    let _ = phase_sender.send(Phase::Dropped(dropped_at));
     let offline = match &questions {
         Some(questions) if arguments.stay_away => {
             let bar = progress::bar(dropped, "offline");
@@ -110,7 +110,7 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
         None => None,
     };
     let lost = clients.tally().lost;
-    let _ = tell.send(Phase::Over);
+    let _ = phase_sender.send(Phase::Over);
     end(tasks).await?;
 
     let tally = clients.tally();

@@ -67,7 +67,7 @@ struct Shared {
     schedule: Schedule,
     next: AtomicU64,
     offline: Mutex<Offline>,
-    /// Told whenever one more is offline; one task waits for it.
+    /// Notified whenever one more is offline; one task waits for it.
     moved: Notify,
 }
 

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Latencies after the drop are also told for the worst stretch of this length.
+/// Latencies after the drop are also reported for the worst stretch of this length.
 const STRETCH: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize)]
@@ -50,7 +50,7 @@ pub(super) struct Returned {
     pub(super) refused_tries: u64,
     /// By CONNACK code, or by what came instead of one.
     pub(super) refused: BTreeMap<String, u64>,
-    /// Clients that were told that it is no use.
+    /// Clients that were refused permanently.
     pub(super) given_up: u64,
     pub(super) server_cpu_us_per_return: Option<f64>,
 }

@@ -124,7 +124,7 @@ async fn all_are_dropped_and_come_back_however_often_the_broker_is_busy() {
 }
 
 #[tokio::test]
-async fn a_share_is_dropped_and_stays_away_until_all_are_told_as_offline() {
+async fn a_share_is_dropped_and_stays_away_until_all_are_reported_as_offline() {
     let world = World::default();
     let (broker, status) = (broker(&world, |_, _| 0).await, status(&world).await);
     let more = format!("--count 40 --share 25 --stay-away --status-url http://{} --status-rate 400", status.address);
