@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+#[path = "it/logs.rs"]
 mod logs;
 
 use logs::{begin, entry, log_id, open, read_all, sized_entry, snapshot_meta, vote};

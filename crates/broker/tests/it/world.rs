@@ -5,11 +5,12 @@ use rollcall_broker::{
     Broker, BrokerConfig, Connection, Connections, Dependencies, Extensions, HeldClaim, MemorySessions, Published,
     SessionStore, Subscribed, ToConnection,
 };
+use rollcall_contracts::StatusAnswer;
 use rollcall_session::{
     ConnectRefusal, ConnectRequest, Delivery, Outgoing, OutgoingPublish, PublishVerdict, RequestedSubscription,
     RetainHandling, SubscribeAnswer,
 };
-use rollcall_types::{ClientId, Message, MessageProperties, Protocol, QoS};
+use rollcall_types::{ClientId, Epoch, LogIndex, Message, MessageProperties, NodeName, PartitionId, Protocol, QoS};
 use std::{
     future::Future,
     net::SocketAddr,
@@ -227,4 +228,14 @@ pub(crate) async fn arrived(connection: &Connection, count: usize) -> Vec<Delive
         }
     }
     all
+}
+
+pub(crate) fn status(online: bool, epoch: u64, node: &str) -> StatusAnswer {
+    StatusAnswer {
+        online,
+        partition: PartitionId(0),
+        index: LogIndex(9),
+        epoch: Some(Epoch(epoch)),
+        node: online.then(|| NodeName(node.to_owned())),
+    }
 }

@@ -3,6 +3,7 @@
 use crate::{
     fakes::{Call, GOOD, Running, start},
     presence::listed,
+    raw_http::parsed,
 };
 use rollcall_contracts::{ClientsPage, ClientsQuestion, ConnectPermission, QueryRefusal, StatusError};
 use rollcall_presence::PagePlace;
@@ -19,10 +20,6 @@ fn asked(running: &Running) -> Vec<ClientsQuestion> {
         _ => None,
     });
     calls.collect()
-}
-
-fn parsed(body: &str) -> serde_json::Value {
-    serde_json::from_str(body).unwrap()
 }
 
 #[test]

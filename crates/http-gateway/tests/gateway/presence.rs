@@ -1,6 +1,9 @@
 //! `GET /clients/{client-id}/presence`: what is known of one client.
 
-use crate::fakes::{Call, GOOD, start};
+use crate::{
+    fakes::{Call, GOOD, start},
+    raw_http::parsed,
+};
 use rollcall_contracts::{ConnectPermission, KnownClient, ListedClient, StatusError};
 use rollcall_presence::ClientFacts;
 use rollcall_types::{
@@ -26,10 +29,6 @@ pub(crate) fn known(id: &str) -> KnownClient {
 /// The same on a page.
 pub(crate) fn listed(id: &str) -> ListedClient {
     ListedClient { client: known(id), partition: PartitionId(2), index: LogIndex(70) }
-}
-
-fn parsed(body: &str) -> serde_json::Value {
-    serde_json::from_str(body).unwrap()
 }
 
 #[test]

@@ -173,3 +173,7 @@ impl Answer {
         body["code"].as_str().unwrap().to_owned()
     }
 }
+
+pub(crate) fn parsed(body: &str) -> serde_json::Value {
+    serde_json::from_str(body).unwrap()
+}

@@ -132,3 +132,22 @@ async fn calls_to_nodes_that_are_no_peers_are_unreachable() {
     assert!(matches!(node.echo(2, "x").await, Err(CallError::Unreachable(_))));
     assert!(!node.mesh.is_connected(SECOND_NODE));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_small_calls_are_each_answered_with_their_own_payload() {
+    let (first, _second) = pair(|_| {}).await;
+    for (calls, at_a_time, lane) in [(5_000_u32, 1, 0), (100_000, 1024, 0), (100_000, 1024, 1)] {
+        let mut under_way = VecDeque::new();
+        for number in 0..calls {
+            let payload = Bytes::copy_from_slice(&number.to_be_bytes());
+            under_way.push_back((number, first.mesh.begin_call(SECOND_NODE, ECHO, 0, lane, payload, WITHIN).unwrap()));
+            if under_way.len() == at_a_time {
+                let (expected, answer) = under_way.pop_front().unwrap();
+                assert_eq!(answer.wait().await.unwrap().as_ref(), expected.to_be_bytes());
+            }
+        }
+        for (expected, answer) in under_way {
+            assert_eq!(answer.wait().await.unwrap().as_ref(), expected.to_be_bytes());
+        }
+    }
+}

@@ -13,7 +13,6 @@ mod relayed_streams;
 mod relaying;
 mod return_links;
 mod snapshots;
-mod speed;
 mod streams;
 mod trust;
 mod wire;

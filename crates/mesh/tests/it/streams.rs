@@ -202,34 +202,12 @@ async fn a_peer_that_takes_nothing_makes_senders_wait_until_its_stream_ends() {
 async fn many_items_arrive_in_order_however_fast_they_are_sent() {
     const ITEMS: u64 = 200_000;
     let pair = pair().await;
-    let since = Instant::now();
     let mut last = None;
     for number in 0..ITEMS {
         last = Some(pair.streams.send(PEER, item(number)).await.unwrap());
     }
     assert!(within(last.unwrap().taken()).await);
-    println!("{:.0} items/s of 100 bytes", f64::from(u32::try_from(ITEMS).unwrap()) / since.elapsed().as_secs_f64());
     assert_eq!(pair.notes.numbers(), (0..ITEMS).collect::<Vec<_>>());
-
-    // At 20 000 a second: how long one takes until it is acknowledged. Printed, not judged.
-    let mut tick = tokio::time::interval(Duration::from_millis(1));
-    let mut waits = JoinSet::new();
-    for _ in 0..1000 {
-        tick.tick().await;
-        for _ in 0..20 {
-            let sent = pair.streams.send(PEER, item(0)).await.unwrap();
-            let since = Instant::now();
-            waits.spawn(async move { (sent.taken().await, since.elapsed()) });
-        }
-    }
-    let mut times: Vec<Duration> = vec![];
-    while let Some(done) = tokio::time::timeout(WITHIN, waits.join_next()).await.unwrap() {
-        let (taken, time) = done.unwrap();
-        assert!(taken);
-        times.push(time);
-    }
-    times.sort();
-    println!("at 20 000/s: median {:?}, p99 {:?}", times[times.len() / 2], times[times.len() * 99 / 100]);
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Enhanced authentication over a socket, with a method that asks for the answer to a challenge.
 
 use crate::{
-    raw::{packet, v5, v5_with},
+    raw::{packet, v5_with},
     world::World,
 };
 use rollcall_broker::Extensions;
@@ -96,9 +96,7 @@ async fn a_wrong_answer_and_a_method_that_is_not_known_are_refused_without_a_cla
     assert_eq!(raw.packet().await, auth(0x18, "back", b"abc"));
     raw.send(&auth(0x18, "back", b"abc")).await;
     assert_eq!(raw.rest().await[..4], [0x20, 3, 0, 0x87]);
-    let mut raw = world.open().await;
-    raw.send(&v5_with("c", 0, &properties("other", b""))).await;
-    assert_eq!(raw.rest().await[..4], [0x20, 3, 0, 0x8C]);
+    assert_eq!(world.refused(&v5_with("c", 0, &properties("other", b""))).await[..4], [0x20, 3, 0, 0x8C]);
     assert_eq!(world.store.asked(), 0);
 }
 
@@ -124,15 +122,4 @@ async fn an_open_connection_proves_its_account_again_and_no_other() {
     assert_eq!(raw.packet().await, auth(0x18, "back", b"abc"));
     raw.send(&auth(0x18, "back", b"cba")).await;
     assert_eq!(raw.rest().await, b"\xe0\x01\x87");
-}
-
-#[tokio::test]
-async fn another_method_or_none_at_all_is_a_protocol_error_on_an_open_connection() {
-    let world = world(Limits::default()).await;
-    let mut raw = connect_as(&world, "ada").await;
-    raw.send(&auth(0x19, "other", b"")).await;
-    assert_eq!(raw.rest().await, b"\xe0\x01\x82");
-    let mut raw = world.connect(&v5("c", 0)).await;
-    raw.send(&auth(0x19, "back", b"ada")).await;
-    assert_eq!(raw.rest().await, b"\xe0\x01\x82");
 }

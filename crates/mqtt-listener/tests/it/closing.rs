@@ -1,7 +1,7 @@
 //! Takeovers, kicks, lost leases, drains, and listeners that close and open again.
 
 use crate::{
-    raw::{Raw, publish_v3, subscribe_v3, v5, v31, v311},
+    raw::{Raw, publish_v3, v5, v31, v311},
     world::{PATIENCE, World, message, until},
 };
 use rollcall_contracts::{ConnectionEnding, DeliveryTarget, EndingKind};
@@ -68,28 +68,21 @@ async fn a_lease_lost_between_claim_and_connack_gives_nothing_but_the_close() {
 #[tokio::test]
 async fn after_the_lease_not_a_byte_is_sent_even_before_anybody_closes() {
     let world = World::new().await;
-    let mut raw = world.connect(&v311("a", 60)).await;
-    raw.send(&subscribe_v3("t")).await;
-    raw.packet().await;
+    let mut raw = world.subscriber(&v311("a", 60)).await;
     world.lease.lose();
     world.broker.deliver_local(message("t", vec![1]));
     raw.closed().await;
-    let mut pinging = World::new().await;
+    let pinging = World::new().await;
     let mut raw = pinging.connect(&v311("a", 60)).await;
     pinging.lease.lose();
     raw.send(b"\xc0\x00").await;
     raw.closed().await;
-    pinging = World::new().await;
-    pinging.lease.lose();
-    drop(pinging);
 }
 
 #[tokio::test]
 async fn bytes_that_wait_for_a_slow_client_do_not_reach_it_after_the_lease() {
     let world = World::new().await;
-    let mut raw = world.connect(&v311("slow", 0)).await;
-    raw.send(&subscribe_v3("t")).await;
-    raw.packet().await;
+    let mut raw = world.subscriber(&v311("slow", 0)).await;
     // More than all buffers on the way hold: some of it waits in this process.
     let payload = vec![7; 900 * 1024];
     for _ in 0..40 {
@@ -144,9 +137,7 @@ async fn a_drain_tells_mqtt_5_clients_and_refuses_new_ones() {
     let mut reasons: Vec<_> = world.store.released().iter().map(|(_, reason)| *reason).collect();
     reasons.dedup();
     assert_eq!(reasons, vec![DisconnectReason::ServerShutdown]);
-    let mut late = world.open().await;
-    late.send(&v5("late", 60)).await;
-    assert_eq!(late.rest().await, b"\x20\x03\x00\x88\x00");
+    assert_eq!(world.refused(&v5("late", 60)).await, b"\x20\x03\x00\x88\x00");
 }
 
 #[tokio::test]

@@ -97,13 +97,9 @@ async fn each_refusal_is_told_in_the_code_of_its_version_and_the_connection_clos
     let told = |v5_code: u8, v3_code: u8, what: &'static str| {
         let world = &world;
         async move {
-            let mut raw = world.open().await;
-            raw.send(&v5("c", 60)).await;
-            assert_eq!(raw.rest().await, [0x20, 3, 0, v5_code, 0], "{what}");
+            assert_eq!(world.refused(&v5("c", 60)).await, [0x20, 3, 0, v5_code, 0], "{what}");
             for connect in [v31("c", 60), v311("c", 60)] {
-                let mut raw = world.open().await;
-                raw.send(&connect).await;
-                assert_eq!(raw.rest().await, [0x20, 2, 0, v3_code], "{what}");
+                assert_eq!(world.refused(&connect).await, [0x20, 2, 0, v3_code], "{what}");
             }
         }
     };
@@ -121,9 +117,7 @@ async fn each_refusal_is_told_in_the_code_of_its_version_and_the_connection_clos
     raw.send(&v5("c", 60)).await;
     assert_eq!(raw.rest().await, [0x20, 3, 0, 0x95, 0]);
     for connect in [v31("c", 60), v311("c", 60)] {
-        let mut raw = world.open().await;
-        raw.send(&connect).await;
-        assert_eq!(raw.rest().await, b"", "no return code of MQTT 3 applies: MQTT-3.2.2-6");
+        assert_eq!(world.refused(&connect).await, b"", "no return code of MQTT 3 applies: MQTT-3.2.2-6");
     }
     world.admission.denied.store(true, Ordering::SeqCst);
     told(0x87, 5, "not authorized").await;

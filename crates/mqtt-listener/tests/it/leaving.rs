@@ -3,7 +3,7 @@
 
 use crate::{
     fakes::FakeRetained,
-    raw::{DISCONNECT, PINGREQ, Raw, packet, subscribe_v3, text, v311},
+    raw::{DISCONNECT, PINGREQ, Raw, publish, subscribe_v3, v311},
     world::{World, message, until},
 };
 use rollcall_broker::Extensions;
@@ -15,11 +15,6 @@ use std::{
     time::Duration,
 };
 use tokio::{io::AsyncWriteExt, sync::oneshot, time::timeout};
-
-/// PUBLISH to topic `t` as message 5.
-fn publish(first: u8, payload: &[u8]) -> Vec<u8> {
-    packet(first, &[&text("t")[..], b"\x00\x05", payload].concat())
-}
 
 /// A client that has left while its release is under way, with or without ending its side.
 async fn left(world: &World, ends_its_side: bool) -> Raw {
@@ -68,7 +63,9 @@ async fn a_lost_lease_closes_a_client_that_leaves_at_once() {
 #[tokio::test]
 async fn a_disconnect_counts_behind_packets_whose_answers_nobody_awaits() {
     let world = World::new().await;
-    let all = [PINGREQ, &subscribe_v3("t"), &publish(0x32, b"1"), &publish(0x34, b"2"), PINGREQ, DISCONNECT].concat();
+    let all =
+        [PINGREQ, &subscribe_v3("t"), &publish(0x32, 5, b"", b"1"), &publish(0x34, 5, b"", b"2"), PINGREQ, DISCONNECT]
+            .concat();
     for number in 0..50 {
         let mut raw = world.connect(&v311("a", 60)).await;
         raw.send(&all).await;
@@ -84,9 +81,7 @@ async fn a_disconnect_counts_behind_packets_whose_answers_nobody_awaits() {
 async fn a_disconnect_counts_while_messages_are_on_their_way_to_the_client() {
     let world = World::new().await;
     for number in 0..100 {
-        let mut raw = world.connect(&v311("a", 60)).await;
-        raw.send(&subscribe_v3("t")).await;
-        raw.packet().await;
+        let mut raw = world.subscriber(&v311("a", 60)).await;
         raw.send(DISCONNECT).await;
         world.broker.deliver_local(message("t", vec![0; 100]));
         // Resets the connection, with a message unread.
@@ -108,7 +103,7 @@ async fn a_disconnect_counts_behind_a_message_that_is_still_being_committed() {
     let (answer, waiting) = oneshot::channel();
     *retained.kept_late.lock().unwrap() = Some(waiting);
     let mut raw = world.connect(&v311("a", 60)).await;
-    raw.send(&[&publish(0x33, b"1")[..], &publish(0x32, b"2"), DISCONNECT].concat()).await;
+    raw.send(&[&publish(0x33, 5, b"", b"1")[..], &publish(0x32, 5, b"", b"2"), DISCONNECT].concat()).await;
     raw.0.shutdown().await.unwrap();
     sees_nothing(&raw).await;
     answer.send(()).unwrap();
@@ -122,7 +117,7 @@ async fn a_disconnect_counts_behind_messages_that_are_over_quota() {
     let world = World::new().await;
     world.admission.over_quota.store(true, Ordering::SeqCst);
     let mut raw = world.connect(&v311("a", 60)).await;
-    raw.send(&[&publish(0x32, b"1")[..], &publish(0x32, b"2"), DISCONNECT].concat()).await;
+    raw.send(&[&publish(0x32, 5, b"", b"1")[..], &publish(0x32, 5, b"", b"2"), DISCONNECT].concat()).await;
     drop(raw);
     until("the release", || !world.store.released().is_empty()).await;
     assert_eq!(world.store.released()[0].1, DisconnectReason::Normal);
@@ -135,7 +130,7 @@ async fn a_client_need_not_wait_for_connack_to_publish_and_leave() {
         let released = world.store.released().len();
         world.store.hold();
         let mut raw = world.open().await;
-        raw.send(&[&v311("a", 60)[..], &publish(0x32, b"1"), DISCONNECT].concat()).await;
+        raw.send(&[&v311("a", 60)[..], &publish(0x32, 5, b"", b"1"), DISCONNECT].concat()).await;
         if ends_early {
             drop(raw);
         }

@@ -42,9 +42,7 @@ async fn a_connect_that_breaks_a_rule_is_refused_as_its_version_can() {
         (packet(0x10, &v5_will), b"\x20\x03\x00\x90\x00"),
         (v5_with("c", 0, b"\x15\x00\x01m"), b"\x20\x03\x00\x8c\x00"),
     ] {
-        let mut raw = world.open().await;
-        raw.send(&connect).await;
-        assert_eq!(raw.rest().await, answer, "{connect:02x?}");
+        assert_eq!(world.refused(&connect).await, answer, "{connect:02x?}");
     }
     assert_eq!(world.store.asked(), 0);
 }

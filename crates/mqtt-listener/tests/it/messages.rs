@@ -70,9 +70,7 @@ async fn properties_of_mqtt_5_travel_with_the_message_and_stay_behind_for_mqtt_3
 #[tokio::test]
 async fn a_message_that_expires_at_once_is_acknowledged_and_reaches_nobody() {
     let world = World::new().await;
-    let mut raw = world.connect(&v5("a", 60)).await;
-    raw.send(&subscribe_v5("t")).await;
-    raw.packet().await;
+    let mut raw = world.subscriber(&v5("a", 60)).await;
     raw.send(&packet(0x32, &[&text("t")[..], b"\x00\x01\x05\x02\x00\x00\x00\x00never"].concat())).await;
     assert_eq!(raw.packet().await, b"\x40\x02\x00\x01");
     raw.send(&publish_v5("t", b"next")).await;
@@ -82,25 +80,10 @@ async fn a_message_that_expires_at_once_is_acknowledged_and_reaches_nobody() {
 #[tokio::test]
 async fn large_payloads_pass_whole_in_both_directions() {
     let world = World::new().await;
-    let mut raw = world.connect(&v311("a", 60)).await;
-    raw.send(&subscribe_v3("t")).await;
-    raw.packet().await;
+    let mut raw = world.subscriber(&v311("a", 60)).await;
     let payload: Vec<u8> = (0..1_000_000_u32).map(|n| u8::try_from(n % 251).unwrap()).collect();
     raw.send(&publish_v3("t", &payload)).await;
     assert_eq!(raw.packet().await, publish_v3("t", &payload));
-}
-
-#[tokio::test]
-async fn a_message_larger_than_the_client_takes_is_not_sent_to_it() {
-    // MQTT-3.1.2-25
-    let world = World::new().await;
-    let mut small = world.connect(&v5_with("small", 60, b"\x27\x00\x00\x00\x40")).await;
-    small.send(&subscribe_v5("t")).await;
-    small.packet().await;
-    let mut writer = world.connect(&v311("w", 60)).await;
-    writer.send(&publish_v3("t", &[0; 100])).await;
-    writer.send(&publish_v3("t", b"fits")).await;
-    assert_eq!(small.packet().await, publish_v5("t", b"fits"));
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! A client of raw bytes, and CONNECT packets to send.
 
 use crate::world::PATIENCE;
+use rollcall_client::mqtt::{self, Connect, Publish, Version};
 use std::net::SocketAddr;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -73,19 +74,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
 }
 
 pub(crate) fn text(text: &str) -> Vec<u8> {
-    let mut bytes = u16::try_from(text.len()).unwrap().to_be_bytes().to_vec();
-    bytes.extend(text.bytes());
-    bytes
+    mqtt::text(text.as_bytes())
 }
 
 pub(crate) fn v31(client: &str, keep_alive_s: u16) -> Vec<u8> {
-    let keep_alive = keep_alive_s.to_be_bytes();
-    packet(0x10, &[b"\x00\x06MQIsdp\x03\x02", &keep_alive[..], &text(client)].concat())
+    Connect::new(Version::V31, client).keep_alive(keep_alive_s).bytes()
 }
 
 pub(crate) fn v311(client: &str, keep_alive_s: u16) -> Vec<u8> {
-    let keep_alive = keep_alive_s.to_be_bytes();
-    packet(0x10, &[b"\x00\x04MQTT\x04\x02", &keep_alive[..], &text(client)].concat())
+    Connect::new(Version::V311, client).keep_alive(keep_alive_s).bytes()
 }
 
 pub(crate) fn v5(client: &str, keep_alive_s: u16) -> Vec<u8> {
@@ -93,25 +90,28 @@ pub(crate) fn v5(client: &str, keep_alive_s: u16) -> Vec<u8> {
 }
 
 pub(crate) fn v5_with(client: &str, keep_alive_s: u16, properties: &[u8]) -> Vec<u8> {
-    let keep_alive = keep_alive_s.to_be_bytes();
-    let len = [u8::try_from(properties.len()).unwrap()];
-    packet(0x10, &[b"\x00\x04MQTT\x05\x02", &keep_alive[..], &len, properties, &text(client)].concat())
+    Connect::new(Version::V5, client).keep_alive(keep_alive_s).with(properties).bytes()
 }
 
 /// SUBSCRIBE with packet identifier 1 and no properties.
 pub(crate) fn subscribe_v3(filter: &str) -> Vec<u8> {
-    packet(0x82, &[b"\x00\x01", &text(filter)[..], b"\x02"].concat())
+    mqtt::subscribe(Version::V311, 1, &[(filter, 2)])
 }
 
 pub(crate) fn subscribe_v5(filter: &str) -> Vec<u8> {
-    packet(0x82, &[b"\x00\x01\x00", &text(filter)[..], b"\x02"].concat())
+    mqtt::subscribe(Version::V5, 1, &[(filter, 2)])
 }
 
 /// PUBLISH at QoS 0.
 pub(crate) fn publish_v3(topic: &str, payload: &[u8]) -> Vec<u8> {
-    packet(0x30, &[&text(topic)[..], payload].concat())
+    Publish::new(topic, payload).bytes(Version::V311)
 }
 
 pub(crate) fn publish_v5(topic: &str, payload: &[u8]) -> Vec<u8> {
-    packet(0x30, &[&text(topic)[..], b"\x00", payload].concat())
+    Publish::new(topic, payload).bytes(Version::V5)
+}
+
+/// PUBLISH to topic `t`: first byte, packet identifier, payload.
+pub(crate) fn publish(first: u8, packet_id: u8, properties: &[u8], payload: &[u8]) -> Vec<u8> {
+    packet(first, &[&text("t")[..], &[0, packet_id], properties, payload].concat())
 }

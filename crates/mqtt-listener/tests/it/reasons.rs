@@ -47,12 +47,11 @@ async fn refusals_are_explained() {
     assert_eq!(suback, packet(0x90, &[&b"\x00\x01"[..], &words, b"\x87"].concat()));
     assert_eq!(disconnect, packet(0xE0, &[&b"\x81"[..], &why("a packet is malformed")].concat()));
     world.admission.denied.store(true, Ordering::SeqCst);
-    let mut refused = world.open().await;
-    refused.send(&v5_with("a", 60, b"")).await;
-    assert_eq!(refused.rest().await, packet(0x20, &[&b"\x00\x87"[..], &why("not authorized")].concat()));
-    let mut three = world.open().await;
-    three.send(&v311("a", 60)).await;
-    assert_eq!(three.rest().await, b"\x20\x02\x00\x05", "MQTT 3 has no words");
+    assert_eq!(
+        world.refused(&v5_with("a", 60, b"")).await,
+        packet(0x20, &[&b"\x00\x87"[..], &why("not authorized")].concat())
+    );
+    assert_eq!(world.refused(&v311("a", 60)).await, b"\x20\x02\x00\x05", "MQTT 3 has no words");
 }
 
 #[tokio::test]

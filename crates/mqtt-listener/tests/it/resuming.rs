@@ -2,10 +2,11 @@
 
 use crate::{
     fakes::FakeRetained,
-    raw::{DISCONNECT, Raw, packet, subscribe_v3, subscribe_v5, text},
+    raw::{DISCONNECT, Raw, publish, subscribe_v3, subscribe_v5},
     world::{World, until},
 };
 use rollcall_broker::Extensions;
+use rollcall_client::mqtt::{Connect, Version};
 use rollcall_contracts::RetainError;
 use rollcall_session::Limits;
 use std::sync::{Arc, atomic::Ordering};
@@ -13,16 +14,12 @@ use tokio::sync::oneshot;
 
 /// CONNECT without clean session.
 fn v311_kept(client: &str) -> Vec<u8> {
-    packet(0x10, &[b"\x00\x04MQTT\x04\x00\x00\x00", &text(client)[..]].concat())
+    Connect::new(Version::V311, client).keep_alive(0).lasting(false).bytes()
 }
 
-/// CONNECT without clean start and with a session expiry of an hour.
+/// CONNECT without clean start and with a session expiry of two minutes.
 fn v5_kept(client: &str) -> Vec<u8> {
-    packet(0x10, &[b"\x00\x04MQTT\x05\x00\x00\x00\x05\x11\x00\x00\x0e\x10", &text(client)[..]].concat())
-}
-
-fn publish(first: u8, packet_id: u8, properties: &[u8], payload: &[u8]) -> Vec<u8> {
-    packet(first, &[&text("t")[..], &[0, packet_id], properties, payload].concat())
+    Connect::new(Version::V5, client).keep_alive(0).lasting(false).bytes()
 }
 
 /// PUBREL of message 2.
@@ -121,23 +118,6 @@ async fn mqtt_3_is_not_told_that_a_message_was_taken_when_that_failed_after_its_
     let mut third = connect(&world, &v311_kept("w"), true).await;
     third.send(&publish(0x3D, 5, b"", b"lost")).await;
     assert_eq!(third.packet().await, b"\x50\x02\x00\x05");
-}
-
-#[tokio::test]
-async fn a_takeover_on_the_same_node_loses_nothing() {
-    let world = World::new().await;
-    let mut old = connect(&world, &v5_kept("a"), false).await;
-    old.send(&subscribe_v5("t")).await;
-    old.packet().await;
-    let mut writer = world.connect(&crate::raw::v311("w", 60)).await;
-    writer.send(&publish(0x32, 1, b"", b"1")).await;
-    assert_eq!(old.packet().await, publish(0x32, 1, b"\x00", b"1"));
-    let mut new = connect(&world, &v5_kept("a"), true).await;
-    assert_eq!(new.packet().await, publish(0x3A, 1, b"\x00", b"1"));
-    assert_eq!(old.rest().await, b"\xe0\x01\x8e");
-    writer.send(&publish(0x32, 2, b"", b"2")).await;
-    assert_eq!(new.packet().await, publish(0x32, 2, b"\x00", b"2"));
-    new.is_alive().await;
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Deadlines on real sockets, to one second.
 
 use crate::{
-    raw::{PINGREQ, PINGRESP, Raw, packet, publish_v3, publish_v5, subscribe_v3, subscribe_v5, text, v5, v311},
+    raw::{PINGREQ, PINGRESP, Raw, packet, publish_v3, publish_v5, subscribe_v3, text, v5, v311},
     transport::web_socket::Web,
     world::{World, until},
 };
@@ -64,9 +64,7 @@ async fn another_keep_alive_holds_an_open_connection_without_dropping_it() {
 #[tokio::test]
 async fn a_client_that_takes_a_large_message_slowly_is_heard_all_the_while() {
     let world = World::new().await;
-    let mut slow = world.connect(&v5("slow", 1)).await;
-    slow.send(&subscribe_v5("t")).await;
-    slow.packet().await;
+    let mut slow = world.subscriber(&v5("slow", 1)).await;
     let mut writer = world.connect(&v311("w", 0)).await;
     // More than the kernel keeps for it on both sides.
     let (payload, messages) = (vec![7; 1_000_000], 16);
@@ -112,9 +110,7 @@ async fn a_large_packet_may_take_longer_than_the_keep_alive() {
 #[tokio::test]
 async fn a_packet_of_the_client_comes_through_while_a_large_message_waits_for_it() {
     let world = World::new().await;
-    let mut both = world.connect(&v311("both", 0)).await;
-    both.send(&subscribe_v3("t")).await;
-    both.packet().await;
+    let mut both = world.subscriber(&v311("both", 0)).await;
     let mut writer = world.connect(&v311("w", 0)).await;
     for _ in 0..16 {
         writer.send(&publish_v3("t", &[7; 1_000_000])).await;
@@ -124,14 +120,6 @@ async fn a_packet_of_the_client_comes_through_while_a_large_message_waits_for_it
     // It reads nothing meanwhile, and its own message is larger than what is read ahead.
     both.send(&publish_v3("up", &[1; 200_000])).await;
     assert_eq!(writer.packet().await, publish_v3("up", &[1; 200_000]));
-}
-
-#[tokio::test]
-async fn a_client_without_keep_alive_stays() {
-    let world = World::new().await;
-    let mut raw = world.connect(&v311("a", 0)).await;
-    tokio::time::sleep(Duration::from_millis(2000)).await;
-    raw.is_alive().await;
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use crate::{
     fakes::{FakeAdmission, FakeLease, FakePeers, FakeStore},
-    raw::Raw,
+    raw::{Raw, subscribe_v3, subscribe_v5},
 };
 use rollcall_broker::{Broker, BrokerConfig, Connections, Dependencies, Extensions, MemorySessions};
 use rollcall_mqtt_listener::{ListenerConfig, MqttListeners};
@@ -83,6 +83,21 @@ impl World {
         let connack = raw.packet().await;
         assert_eq!((connack[0], connack[3]), (0x20, 0), "{connack:02x?}");
         raw
+    }
+
+    /// Connects with this CONNECT of MQTT 3.1.1 or 5 and subscribes to topic `t`.
+    pub(crate) async fn subscriber(&self, connect: &[u8]) -> Raw {
+        let mut raw = self.connect(connect).await;
+        raw.send(&if connect[8] == 5 { subscribe_v5("t") } else { subscribe_v3("t") }).await;
+        raw.packet().await;
+        raw
+    }
+
+    /// All that a new connection gets for this CONNECT until it is closed.
+    pub(crate) async fn refused(&self, connect: &[u8]) -> Vec<u8> {
+        let mut raw = self.open().await;
+        raw.send(connect).await;
+        raw.rest().await
     }
 }
 

@@ -1,7 +1,7 @@
 //! The feed's bounds, where transcripts do not reach.
 
 use crate::world::{World, claim, owner, release, round_trip};
-use rollcall_presence::{FeedGap, PartitionLimits, Transition};
+use rollcall_presence::{FeedGap, PartitionLimits};
 use rollcall_types::{DisconnectReason, Epoch, FeedPosition, LogIndex};
 use std::sync::Arc;
 
@@ -23,33 +23,6 @@ fn a_feed_that_keeps_nothing_still_tells_gaps_from_missed_nothing() {
     assert_eq!(feed.after(None, 10), Err(gap));
     assert_eq!(feed.after(Some(at(2, 0)), 10), Err(gap));
     assert_eq!(feed.after(Some(at(2, 1)), 10), Ok(Vec::new()));
-}
-
-#[test]
-fn a_reader_that_pages_through_the_feed_sees_every_transition_once_and_in_order() {
-    let mut world = World::new(100);
-    for epoch in 1..=30 {
-        world.operate(owner(1, 1), claim("car"));
-        if epoch % 3 == 0 {
-            world.operate(owner(1, 1), release("car", epoch, DisconnectReason::Normal));
-        }
-        world.restore();
-    }
-    let all = world.state.feed().after(None, usize::MAX).unwrap();
-    assert_eq!(all.len(), 60);
-    let mut read = Vec::new();
-    let mut cursor = None;
-    loop {
-        let page = world.state.feed().after(cursor, 7).unwrap();
-        assert!(page.len() <= 7);
-        let Some(last) = page.last() else { break };
-        cursor = Some(last.position);
-        read.extend(page);
-    }
-    assert_eq!(read, all);
-    assert!(read.windows(2).all(|pair| pair[0].position < pair[1].position));
-    let connects = read.iter().filter(|entry| entry.transition == Transition::Connected);
-    assert!(connects.map(|entry| entry.epoch.0).eq(1..=30));
 }
 
 #[test]

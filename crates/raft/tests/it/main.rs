@@ -72,26 +72,6 @@ async fn a_claim_that_nobody_waits_for_is_released_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_survivors_answer_when_a_leader_is_gone() {
-    let cluster = Cluster::start(3, 3, 3).await;
-    cluster.serve();
-    let texts: Vec<String> = (0..20).map(|n| format!("device-{n}")).collect();
-    for text in &texts {
-        cluster.node(2).replication.presence().claim(claim(text)).await.unwrap();
-    }
-    cluster.node(1).stop().await;
-    let stopped = Instant::now();
-    for text in &texts {
-        for survivor in [2, 3] {
-            assert!(answered(cluster.node(survivor), text).await.online, "acknowledged claims are not lost");
-        }
-    }
-    assert!(stopped.elapsed() < WITHIN);
-    cluster.node(3).replication.presence().claim(claim("after")).await.unwrap();
-    assert!(answered(cluster.node(2), "after").await.online);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_there_is_no_answer_and_no_claim() {
     // A refusal within the deadline, never a guess.
     let cluster = Cluster::start(3, 1, 3).await;

@@ -4,6 +4,7 @@
 
 mod bench;
 mod configuration;
+mod demo;
 mod exit_codes;
 mod gateway;
 mod page;

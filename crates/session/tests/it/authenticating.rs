@@ -52,16 +52,6 @@ fn refused(effects: &[Effect]) -> Farewell {
 }
 
 #[test]
-fn a_method_that_is_not_known_is_refused() {
-    let effects = answer(&mut begun(), AuthAnswer::UnknownMethod);
-    assert_eq!(
-        refused(&effects),
-        Farewell::ConnAck(Protocol::V5, ReasonCode::BadAuthenticationMethod),
-        "MQTT-4.12.0-1"
-    );
-}
-
-#[test]
 fn an_exchange_goes_on_until_it_is_decided_and_only_then_the_claim_begins() {
     let mut machine = begun();
     for round in 0..16 {

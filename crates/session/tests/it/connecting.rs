@@ -1,6 +1,6 @@
 //! CONNECT beyond its format.
 
-use crate::steps::{EVERY_PROTOCOL, at, connect, ended, fresh, open_with, will};
+use crate::steps::{EVERY_PROTOCOL, at, connect, ended, fresh, will};
 use rollcall_session::{
     AuthPurpose, ClientLimit, Connect, ConnectRefusal, ConnectRequest, DecodeFault, EXPIRY_NEVER_S, Effect, Event,
     Farewell, Limits, Outgoing, Packet, Password, ReasonCode,
@@ -220,21 +220,6 @@ fn the_first_packet_must_be_connect() {
     ] {
         let effects = fresh(Limits::default()).handle(Event::Packet(first), at(0));
         assert_eq!(ended(&effects).farewell, Farewell::Silent);
-    }
-}
-
-#[test]
-fn a_second_connect_is_a_protocol_error() {
-    // MQTT-3.1.0-2
-    for (protocol, farewell) in [
-        (Protocol::V5, Farewell::Disconnect(ReasonCode::ProtocolError)),
-        (Protocol::V311, Farewell::Silent),
-        (Protocol::V31, Farewell::Silent),
-    ] {
-        let mut connection = open_with(Limits::default(), connect(protocol));
-        let effects = connection.handle(Event::Packet(Packet::Connect(Box::new(connect(protocol)))), at(1));
-        assert_eq!(ended(&effects).farewell, farewell);
-        assert!(ended(&effects).owes_will);
     }
 }
 

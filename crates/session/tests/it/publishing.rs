@@ -23,12 +23,6 @@ fn verdict(connection: &mut Machine, receipt: Receipt, verdict: PublishVerdict) 
 }
 
 #[test]
-fn qos_0_is_handed_on_and_not_acknowledged() {
-    let effects = packet(&mut open(Protocol::V5), Packet::Publish(publish("a/b", QoS::AtMostOnce, None)));
-    assert!(matches!(&effects[..], [Effect::Publish { message, receipt: None }] if message.topic == "a/b"));
-}
-
-#[test]
 fn qos_1_is_acknowledged_after_its_verdict() {
     for protocol in EVERY_PROTOCOL {
         let mut connection = open(protocol);

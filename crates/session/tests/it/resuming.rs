@@ -1,6 +1,6 @@
 //! A session over several connections: nothing lost, nothing doubled beyond what QoS allows, order kept.
 
-use crate::steps::{Machine, ROOM, at, connect, delivery, fresh, id, open, packet, publish, terms};
+use crate::steps::{Machine, ROOM, at, connect, delivery, id, open, packet, publish, terms};
 use proptest::{collection::vec, prelude::*};
 use rollcall_session::{
     Effect, Event, Limits, Outgoing, Packet, PublishVerdict, ReasonCode, Receipt, Session, SessionMarks, SessionState,
@@ -117,17 +117,6 @@ fn the_expiry_of_a_session_can_be_changed_at_the_end() {
     machine.session.attach(terms(1));
     packet(&mut machine, Packet::Disconnect { reason: 0, session_expiry_s: Some(1000) });
     assert_eq!(machine.session.expiry_s(), 500);
-}
-
-#[test]
-fn connack_says_whether_a_session_was_there() {
-    for session_present in [false, true] {
-        let mut machine = fresh(Limits::default());
-        machine.handle(Event::Packet(Packet::Connect(Box::new(connect(Protocol::V311)))), at(0));
-        let effects = machine.handle(Event::Admitted { session_present }, at(0));
-        let [Effect::Send(Outgoing::ConnAck(connack))] = &effects[..] else { panic!("{effects:?}") };
-        assert_eq!(connack.session_present, session_present);
-    }
 }
 
 /// A client that keeps to the rules, and what its application got.

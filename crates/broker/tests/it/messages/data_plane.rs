@@ -2,14 +2,14 @@
 
 use crate::{
     fakes::{FakeOwners, FakeRetained},
-    world::{World, arrived, deliveries, id, message, message_at, next, poll},
+    world::{World, arrived, deliveries, id, message, message_at, next, poll, status},
 };
 use rollcall_broker::{Extensions, ToConnection};
 use rollcall_contracts::{
     Account, CallError, ClaimError, DataPlane as _, HttpPublisher, KeepAliveError, PublishError, PublishTaken,
-    QueryRefusal, RetainError, Role, StatusAnswer, StatusError,
+    QueryRefusal, RetainError, Role, StatusError,
 };
-use rollcall_types::{Epoch, LogIndex, Message, NodeName, PartitionId, QoS};
+use rollcall_types::{Epoch, Message, QoS};
 use std::{
     net::Ipv4Addr,
     sync::{Arc, atomic::Ordering},
@@ -23,16 +23,6 @@ fn from() -> HttpPublisher {
 
 async fn publish(world: &World, message: &Message) -> Result<PublishTaken, PublishError> {
     world.broker.clone().publish(from(), message.clone()).await
-}
-
-fn status(online: bool, epoch: u64, node: &str) -> StatusAnswer {
-    StatusAnswer {
-        online,
-        partition: PartitionId(0),
-        index: LogIndex(9),
-        epoch: Some(Epoch(epoch)),
-        node: online.then(|| NodeName(node.to_owned())),
-    }
 }
 
 #[tokio::test]

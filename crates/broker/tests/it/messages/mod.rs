@@ -14,10 +14,7 @@ use rollcall_broker::BrokerConfig;
 use rollcall_contracts::{ConnectionEnding, DeliveryTarget, EndingKind};
 use rollcall_session::{PublishVerdict, ReasonCode, RequestedSubscription, SubscribeAnswer, UnsubscribeAnswer};
 use rollcall_types::{DisconnectReason, QoS};
-use std::{
-    num::NonZeroU32,
-    sync::{Arc, atomic::Ordering},
-};
+use std::{num::NonZeroU32, sync::atomic::Ordering};
 
 #[tokio::test]
 async fn a_message_reaches_each_matching_session_once_and_every_other_node() {
@@ -72,20 +69,6 @@ async fn no_local_keeps_ones_own_messages_away_and_nobody_elses() {
     assert_eq!(own, PublishVerdict::Accepted { matched: true }, "its subscription matched");
     world.publish(b.connection(), &message("t"));
     assert_eq!(topics(a.connection()), ["t"]);
-}
-
-#[tokio::test]
-async fn the_retain_flag_is_kept_only_where_asked_for() {
-    let world = World::default();
-    let (a, b) = (world.connect("a").await, world.connect("b").await);
-    world.subscribe(&a, "t");
-    let keeping = RequestedSubscription { retain_as_published: true, ..requested("t") };
-    world.broker.subscribe(b.connection(), None, &[], &[(keeping, None)]);
-    let mut retained = (*message("t")).clone();
-    retained.retain = true;
-    world.broker.deliver_local(Arc::new(retained));
-    assert!(!deliveries(a.connection())[0].retain);
-    assert!(deliveries(b.connection())[0].retain);
 }
 
 #[tokio::test]

@@ -2,23 +2,13 @@
 
 use crate::{
     fakes::FakeOwners,
-    world::{World, deliveries, id, message},
+    world::{World, deliveries, id, message, status},
 };
 use rollcall_broker::Extensions;
-use rollcall_contracts::{CallError, StatusAnswer, StatusError};
+use rollcall_contracts::{CallError, StatusError};
 use rollcall_session::PublishVerdict;
-use rollcall_types::{Epoch, LogIndex, NodeName, PartitionId};
+use rollcall_types::Epoch;
 use std::sync::Arc;
-
-fn status(online: bool, epoch: u64, node: &str) -> StatusAnswer {
-    StatusAnswer {
-        online,
-        partition: PartitionId(0),
-        index: LogIndex(9),
-        epoch: Some(Epoch(epoch)),
-        node: online.then(|| NodeName(node.to_owned())),
-    }
-}
 
 #[tokio::test]
 async fn a_client_here_gets_it_by_its_present_connection_and_subscribers_as_any_other() {

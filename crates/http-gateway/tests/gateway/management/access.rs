@@ -1,19 +1,12 @@
 //! Users, policies, block rules, tokens and the record of changes on the management API.
 
 use crate::{
-    fakes::{GOOD, Running, start},
+    fakes::GOOD,
+    management::running_as,
     raw_http::{Answer, Connection},
 };
 use rollcall_contracts::Role;
 use serde_json::{Value, json};
-
-/// A gateway, and who asks as an administrator.
-fn admin() -> (Running, Connection) {
-    let running = start();
-    *running.world.role.lock().unwrap() = Role::Admin;
-    let connection = running.connect_admin();
-    (running, connection)
-}
 
 fn call(connection: &mut Connection, method: &str, path: &str, body: &str) -> Answer {
     connection.put(method, &format!("/api/v1/{path}"), GOOD, body)
@@ -38,7 +31,7 @@ fn refused(status: u16, code: &str) -> (u16, String) {
 
 #[test]
 fn users_are_made_read_changed_and_deleted_and_no_hash_comes_out() {
-    let (_running, mut connection) = admin();
+    let (_running, mut connection) = running_as(Role::Admin);
     let made = call(&mut connection, "PUT", "users/gr%C3%B6%C3%9Fe%20x", r#"{"role":"viewer","password":"secret"}"#);
     assert_eq!((made.status(), read(&made)), (201, json!({"username": "größe x", "role": "viewer", "scram": false})));
     let again = call(&mut connection, "PUT", "users/gr%C3%B6%C3%9Fe%20x", r#"{"role":"operator"}"#);
@@ -73,7 +66,7 @@ fn users_are_made_read_changed_and_deleted_and_no_hash_comes_out() {
 
 #[test]
 fn a_password_brings_keys_for_scram_where_they_are_made_and_one_without_takes_them_away() {
-    let (_running, mut connection) = admin();
+    let (_running, mut connection) = running_as(Role::Admin);
     for (path, body, status, scram) in [
         ("users/dev", r#"{"password":"keyed one"}"#, 201, true),
         ("users/dev", r#"{"role":"viewer"}"#, 200, true),
@@ -89,7 +82,7 @@ fn a_password_brings_keys_for_scram_where_they_are_made_and_one_without_takes_th
 
 #[test]
 fn bodies_that_cannot_be_used_are_refused_with_a_code() {
-    let (_running, mut connection) = admin();
+    let (_running, mut connection) = running_as(Role::Admin);
     for (method, path, body, status, code) in [
         ("PUT", "users/x", "", 400, "bad_json"),
         ("PUT", "users/x", r#"{"role":"king","password":"p"}"#, 400, "bad_json"),
@@ -131,7 +124,7 @@ fn bodies_that_cannot_be_used_are_refused_with_a_code() {
 
 #[test]
 fn policies_stand_in_order_and_conditions_hold() {
-    let (_running, mut connection) = admin();
+    let (_running, mut connection) = running_as(Role::Admin);
     let allow = r#"{"effect":"allow","actions":["pub","sub"],"resources":["home/${ClientId}/#"],"ip":"10.0.0.0/8"}"#;
     let made = with(&mut connection, "If-None-Match: *", "PUT", "policies/home", allow);
     assert_eq!(made.status(), 201, "{made:?}");
@@ -163,7 +156,7 @@ fn policies_stand_in_order_and_conditions_hold() {
 
 #[test]
 fn a_question_is_explained() {
-    let (_running, mut connection) = admin();
+    let (_running, mut connection) = running_as(Role::Admin);
     let question = r#"{"action":"pub","topic":"t","client_id":"c","username":"u","retain":true}"#;
     let explained = call(&mut connection, "POST", "policies/explain", question);
     let expected = json!({"allowed": true, "decided_by": "policy", "rule": "u as Some(\"c\") t", "stored_user": false});
@@ -179,7 +172,7 @@ fn a_question_is_explained() {
 
 #[test]
 fn block_rules_and_tokens_expire() {
-    let (running, mut connection) = admin();
+    let (running, mut connection) = running_as(Role::Admin);
     let rule = r#"{"kind":"address","include":"192.0.2.0/24","excludes":["192.0.2.1"],"expires_in_s":60,"remark":"r"}"#;
     let made = call(&mut connection, "PUT", "block-rules/b", rule);
     let shown = json!({
@@ -208,7 +201,7 @@ fn block_rules_and_tokens_expire() {
 
 #[test]
 fn each_role_does_what_it_may() {
-    let (running, mut connection) = admin();
+    let (running, mut connection) = running_as(Role::Admin);
     let set = |role| *running.world.role.lock().unwrap() = role;
     let rule = r#"{"kind":"username","include":"x"}"#;
     let policy = r#"{"effect":"deny","actions":["pub"]}"#;
@@ -245,7 +238,7 @@ fn each_role_does_what_it_may() {
 
 #[test]
 fn without_a_quorum_a_change_is_a_503() {
-    let (running, mut connection) = admin();
+    let (running, mut connection) = running_as(Role::Admin);
     *running.world.cut_off.lock().unwrap() = true;
     let answer = call(&mut connection, "DELETE", "users/user0", "");
     assert_eq!(refusal(&answer), refused(503, "no_quorum"));

@@ -1,19 +1,13 @@
 //! Certificate authorities and device certificates in the management API.
 
 use crate::{
-    fakes::{GOOD, Running, start},
+    fakes::GOOD,
+    management::running_as,
     raw_http::{Answer, Connection},
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rollcall_contracts::Role;
 use serde_json::{Value, json};
-
-fn admin() -> (Running, Connection) {
-    let running = start();
-    *running.world.role.lock().unwrap() = Role::Admin;
-    let connection = running.connect_admin();
-    (running, connection)
-}
 
 fn call(connection: &mut Connection, method: &str, path: &str, body: &Value) -> (u16, Value) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
@@ -40,7 +34,7 @@ fn device(of: &CertifiedIssuer<'static, KeyPair>, name: &str) -> String {
 
 #[test]
 fn authorities_and_certificates_are_registered_change_their_state_and_go() {
-    let (_running, mut connection) = admin();
+    let (_running, mut connection) = running_as(Role::Admin);
     let works = authority("works");
     let (first, second) = (device(&works, "device-1"), device(&works, "device-2"));
     let given = |pem: &str| json!({ "certificate": pem });
@@ -101,7 +95,7 @@ fn authorities_and_certificates_are_registered_change_their_state_and_go() {
 
 #[test]
 fn whoever_registers_an_authority_may_prove_that_its_key_is_at_hand() {
-    let (_running, mut connection) = admin();
+    let (_running, mut connection) = running_as(Role::Admin);
     let (works, stranger) = (authority("works"), authority("stranger"));
     let (_, cluster) = call(&mut connection, "GET", "cluster", &Value::Null);
     let id = cluster["id"].as_str().unwrap();
@@ -119,7 +113,7 @@ fn whoever_registers_an_authority_may_prove_that_its_key_is_at_hand() {
 
 #[test]
 fn what_is_no_certificate_or_nobodys_is_refused() {
-    let (running, mut connection) = admin();
+    let (running, mut connection) = running_as(Role::Admin);
     let works = authority("works");
     call(&mut connection, "POST", "certificate-authorities", &json!({"certificate": works.pem()}));
     let foreign = device(&authority("stranger"), "device-1");

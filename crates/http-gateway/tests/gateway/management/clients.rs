@@ -1,26 +1,16 @@
 //! Clients on the management API: lists, what is known of one, kicks, and the stream of presence.
 
 use crate::{
-    fakes::{Call, GOOD, Running, start},
+    fakes::{Call, GOOD, Running},
+    management::running_as,
     presence::{known, listed},
-    raw_http::Connection,
+    raw_http::parsed,
 };
 use rollcall_contracts::{ClientsPage, ClientsQuestion, ControlError, HeldSubscription, Role, StatusError};
 use rollcall_presence::OwedWill;
 use rollcall_types::{ClientId, ClusterTime, Message, MessageProperties, NodeName, QoS, Will};
 use serde_json::{Value, json};
 use std::num::NonZeroU32;
-
-fn running_as(role: Role) -> (Running, Connection) {
-    let running = start();
-    *running.world.role.lock().unwrap() = role;
-    let connection = running.connect_admin();
-    (running, connection)
-}
-
-fn parsed(body: &str) -> Value {
-    serde_json::from_str(body).unwrap()
-}
 
 fn kicks(running: &Running) -> Vec<(String, bool)> {
     let kick = |call| match call {

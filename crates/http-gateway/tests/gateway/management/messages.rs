@@ -1,26 +1,16 @@
 //! Messages on the management API: topics, shared groups, retained messages, and publishing.
 
 use crate::{
-    fakes::{Call, GOOD, Running, start, start_with},
-    raw_http::Connection,
+    fakes::{Call, GOOD, start_with},
+    management::running_as,
+    raw_http::parsed,
 };
 use rollcall_contracts::{
     ControlError, Interest, InterestAt, InterestPage, InterestQuestion, InterestedMember, PublishError, Role,
 };
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
 use rollcall_types::{ClientId, Message, MessageProperties, NodeId, QoS};
-use serde_json::{Value, json};
-
-fn running_as(role: Role) -> (Running, Connection) {
-    let running = start();
-    *running.world.role.lock().unwrap() = role;
-    let connection = running.connect_admin();
-    (running, connection)
-}
-
-fn parsed(body: &str) -> Value {
-    serde_json::from_str(body).unwrap()
-}
+use serde_json::json;
 
 fn message(topic: &str, payload: &[u8]) -> Message {
     Message {

@@ -8,14 +8,23 @@ pub(crate) mod clients;
 pub(crate) mod console;
 pub(crate) mod messages;
 
-use crate::fakes::{Call, GOOD, basic, start};
+use crate::{
+    fakes::{Call, GOOD, Running, basic, start},
+    raw_http::Connection,
+};
 use rollcall_contracts::Role;
+
+/// A gateway, and a connection to its management API in this role.
+fn running_as(role: Role) -> (Running, Connection) {
+    let running = start();
+    *running.world.role.lock().unwrap() = role;
+    let connection = running.connect_admin();
+    (running, connection)
+}
 
 #[test]
 fn a_viewer_reads_members_and_partitions() {
-    let running = start();
-    *running.world.role.lock().unwrap() = Role::Viewer;
-    let mut connection = running.connect_admin();
+    let (_running, mut connection) = running_as(Role::Viewer);
     let nodes = connection.ask("GET", "/api/v1/nodes", GOOD);
     assert_eq!((nodes.status(), nodes.header("content-type")), (200, Some("application/json")));
     assert_eq!(
@@ -43,9 +52,7 @@ fn a_viewer_reads_members_and_partitions() {
 
 #[test]
 fn an_operator_tells_a_member_to_leave_and_hears_why_not() {
-    let running = start();
-    *running.world.role.lock().unwrap() = Role::Operator;
-    let mut connection = running.connect_admin();
+    let (_running, mut connection) = running_as(Role::Operator);
     let told = connection.ask("DELETE", "/api/v1/nodes/n4", GOOD);
     assert_eq!((told.status(), told.body.as_str()), (202, r#"{"leaving":true}"#));
     for (name, status, code) in
@@ -59,9 +66,7 @@ fn an_operator_tells_a_member_to_leave_and_hears_why_not() {
 
 #[test]
 fn an_operator_drains_a_member_and_takes_it_back() {
-    let running = start();
-    *running.world.role.lock().unwrap() = Role::Operator;
-    let mut connection = running.connect_admin();
+    let (running, mut connection) = running_as(Role::Operator);
     let told = connection.ask("POST", "/api/v1/nodes/n4/drain", GOOD);
     assert_eq!((told.status(), told.body.as_str()), (202, r#"{"draining":true}"#));
     let back = connection.ask("DELETE", "/api/v1/nodes/n4/drain", GOOD);
@@ -109,9 +114,7 @@ fn nobody_else_gets_in() {
 
 #[test]
 fn what_a_node_logs_is_told_and_changed_by_an_operator() {
-    let running = start();
-    *running.world.role.lock().unwrap() = Role::Viewer;
-    let mut connection = running.connect_admin();
+    let (running, mut connection) = running_as(Role::Viewer);
     assert_eq!(connection.ask("GET", "/api/v1/log-level", GOOD).body, r#"{"directives":"info"}"#);
     let debug = r#"{"directives":"info,rollcall_raft=debug"}"#;
     assert_eq!(connection.put("PUT", "/api/v1/log-level", GOOD, debug).status(), 403);
@@ -147,9 +150,7 @@ fn authenticators_are_shown_in_their_order_with_how_they_fare() {
 /// Every change either says in its description that it takes a condition, or refuses one.
 #[test]
 fn no_condition_of_a_change_is_passed_over() {
-    let running = start();
-    *running.world.role.lock().unwrap() = Role::Admin;
-    let mut connection = running.connect_admin();
+    let (_running, mut connection) = running_as(Role::Admin);
     let description = connection.ask("GET", "/api/v1/openapi.json", "").body;
     let description: serde_json::Value = serde_json::from_str(&description).unwrap();
     let mut refused = 0;
@@ -171,9 +172,7 @@ fn no_condition_of_a_change_is_passed_over() {
 
 #[test]
 fn a_block_rule_holds_here_too_and_nobody_shuts_himself_out() {
-    let running = start();
-    *running.world.role.lock().unwrap() = Role::Admin;
-    let mut connection = running.connect_admin();
+    let (running, mut connection) = running_as(Role::Admin);
     for rule in [r#"{"kind":"address","include":"127.0.0.0/8"}"#, r#"{"kind":"username","include":"user?"}"#] {
         let answer = connection.put("PUT", "/api/v1/block-rules/b", GOOD, rule);
         assert_eq!((answer.status(), answer.problem_code().as_str()), (409, "blocks_its_maker"), "{rule}");

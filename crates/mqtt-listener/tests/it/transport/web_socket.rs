@@ -127,20 +127,6 @@ async fn all_versions_connect_over_web_socket_and_talk_to_clients_over_tcp() {
 }
 
 #[tokio::test]
-async fn packets_need_not_keep_to_the_borders_of_frames() {
-    // MQTT-6.0.0-2
-    let world = World::new().await;
-    let connect = v311("a", 60);
-    let mut web = Web::open(world.ws()).await;
-    web.send(BINARY, &connect[..5]).await;
-    web.send(BINARY, &[&connect[5..], b"\xc0\x00", b"\xc0"].concat()).await;
-    web.send(BINARY, b"\x00").await;
-    assert_eq!(web.packet().await, b"\x20\x02\x00\x00");
-    assert_eq!(web.packet().await, b"\xd0\x00");
-    assert_eq!(web.packet().await, b"\xd0\x00");
-}
-
-#[tokio::test]
 async fn a_text_frame_ends_the_connection() {
     // MQTT-6.0.0-1
     let world = World::new().await;

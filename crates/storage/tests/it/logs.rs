@@ -1,6 +1,6 @@
 //! Entries, appends and readings for the tests of the store.
 
-#![allow(dead_code, unreachable_pub, missing_docs, clippy::unwrap_used, clippy::expect_used)]
+#![allow(dead_code, unreachable_pub, missing_docs)]
 
 use openraft::{
     RaftLogReader as _,

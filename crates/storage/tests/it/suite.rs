@@ -1,7 +1,5 @@
 //! openraft's own suite for log stores, run against ours with the least state machine that it accepts.
 
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use futures_util::{Stream, StreamExt as _};
 use openraft::{
     OptionalSend, StorageError,

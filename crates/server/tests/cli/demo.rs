@@ -1,7 +1,5 @@
 //! The demo, run as a user runs it: real processes, real devices, a node killed.
 
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use std::{
     io::{BufRead, BufReader, Read},
     net::TcpListener,

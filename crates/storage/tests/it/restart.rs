@@ -1,10 +1,6 @@
 //! What a restart finds, and what holds while the store runs.
 
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
-mod logs;
-
-use logs::{
+use crate::logs::{
     append, begin, copy_directory, entries, entry, log_id, open, open_with, read_all, sized_entry, snapshot_meta, vote,
 };
 use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};

@@ -3,11 +3,7 @@
 //! Each case is a copy of a data directory with one byte flipped or one file cut or removed. Opening it must give
 //! exactly what was acknowledged, or refuse with a sentence.
 
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
-mod logs;
-
-use logs::{
+use crate::logs::{
     append, copy_directory, entries, entry, fast_directory, log_id, open, read_all, sized_entry, snapshot_meta, vote,
 };
 use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};

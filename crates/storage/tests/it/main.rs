@@ -1,0 +1,8 @@
+//! The store on real files. `../kill.rs` is a program of its own, since it runs itself as a child.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod damage;
+mod logs;
+mod restart;
+mod suite;
