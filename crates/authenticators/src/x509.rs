@@ -8,7 +8,7 @@
 use async_trait::async_trait;
 use rollcall_cluster::{CertificateState, DeviceCertificate};
 use rollcall_contracts::{
-    Account, Authenticator, CannotSay, CertificateTold, ClientCertificate, DeviceRegistry, Presented, Role, Verdict,
+    Account, Authenticator, CannotSay, CertificateOutcome, ClientCertificate, DeviceRegistry, Presented, Role, Verdict,
 };
 use std::{fmt, sync::Arc};
 
@@ -109,7 +109,7 @@ async fn may_connect(
             let (Some(state), Some(authority)) = (just_in_time, certificate.authority) else { return Ok(false) };
             let device = first_seen(certificate, &authority, state);
             if registry.register(&certificate.fingerprint, device.clone()).await? {
-                registry.tell(CertificateTold::Registered, client_id, &certificate.fingerprint, &device);
+                registry.publish_event(CertificateOutcome::Registered, client_id, &certificate.fingerprint, &device);
             }
             registry.device(&certificate.fingerprint)?.unwrap_or(device)
         }
@@ -117,7 +117,7 @@ async fn may_connect(
     let its_own = device.client_id.as_deref().is_none_or(|own| own == client_id);
     let counts = device.state == CertificateState::Active && registry.counts(&certificate.fingerprint)?;
     if !counts {
-        registry.tell(CertificateTold::Rejected, client_id, &certificate.fingerprint, &device);
+        registry.publish_event(CertificateOutcome::Rejected, client_id, &certificate.fingerprint, &device);
     }
     Ok(counts && its_own)
 }

@@ -24,7 +24,7 @@ const SESSIONS_FETCHED_WITHIN: Duration = Duration::from_millis(3000);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DrainReport {
     /// Connections that were told to go.
-    pub told: usize,
+    pub notified: usize,
     /// Sockets still open at the end.
     pub left: usize,
     /// Every release was applied.
@@ -52,9 +52,9 @@ impl Broker {
         let mut connections = self.registry.connections();
         // The oldest first.
         connections.sort_unstable_by_key(|connection| connection.number);
-        let told = connections.len();
+        let notified = connections.len();
         let waves = self.config.drain_waves.max(1);
-        let wave_size = told.div_ceil(usize::try_from(waves).unwrap_or(1)).max(1);
+        let wave_size = notified.div_ceil(usize::try_from(waves).unwrap_or(1)).max(1);
         let pause = budget.mul_f64(WAVES_SHARE) / waves;
         for (place, wave) in connections.chunks(wave_size).enumerate() {
             if place > 0 {
@@ -79,7 +79,7 @@ impl Broker {
         let released = self.store.released(rest).await;
         let fetched_by = (start + budget).min(Instant::now() + SESSIONS_FETCHED_WITHIN);
         let _ = timeout_at(fetched_by, self.sessions_over(sessions)).await;
-        DrainReport { told, left: if closed { 0 } else { self.connections() }, released }
+        DrainReport { notified, left: if closed { 0 } else { self.connections() }, released }
     }
 
     /// Returns once none of the sessions is here any more: they have ended, or have moved.

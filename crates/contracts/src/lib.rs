@@ -26,7 +26,7 @@ pub use access::authenticator::{
 };
 pub use access::certificate::{ClientCertificate, FINGERPRINT_BYTES};
 pub use access::control::{AccessControl, AskedChange, ChangeUnavailable, HashedPassword, IssuedToken};
-pub use access::device_registry::{CertificateTold, DeviceRegistry, certificate_id};
+pub use access::device_registry::{CertificateOutcome, DeviceRegistry, certificate_id};
 pub use access::enhanced::{AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator};
 pub use access::refusals::{REFUSALS_KEPT, Refusal, Refusals, RefusalsFound};
 pub use access::{

@@ -115,7 +115,7 @@ impl Forwarder {
         for node in need_snapshot.into_iter().filter(|node| open.contains(node)) {
             for part in own.whole(node) {
                 // Where there is no room, the next change shows a gap, and the stream begins anew.
-                let _ = streams.try_send_untold(node, part);
+                let _ = streams.try_send_without_receipt(node, part);
             }
         }
         drop(own);
@@ -200,7 +200,7 @@ impl Forwarder {
         let mut own = self.routes.own.lock();
         if let Some(item) = change(&mut own) {
             for peer in self.streams.peers() {
-                let _ = self.streams.try_send_untold(peer, item.clone());
+                let _ = self.streams.try_send_without_receipt(peer, item.clone());
             }
         }
     }
@@ -222,7 +222,7 @@ impl RouteBoard for Forwarder {
         });
     }
 
-    fn told(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
+    fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
         self.routes.own.lock().following(prefix, after, most)
     }
 
@@ -272,7 +272,7 @@ impl PeerPublisher for Forwarder {
         }
         let Some(items) = Items::of(&message) else { return };
         for (peer, part) in peers {
-            if self.streams.try_send_untold(peer, items.for_part(&part)) == Err(NotQueued::Full) {
+            if self.streams.try_send_without_receipt(peer, items.for_part(&part)) == Err(NotQueued::Full) {
                 metrics::counter!("rollcall_messages_dropped_total", "reason" => "peer_queue_full").increment(1);
             }
         }

@@ -7,7 +7,7 @@
 use rollcall_contracts::{FanOut, NodeDelivery, Unserved};
 use rollcall_mesh::Taken;
 use rollcall_proto::{Route, RouteChange, RoutesDigest, RoutesPart};
-use rollcall_routing::{Affinity, Draw, PeerRoutes, RouteDigest, RouteSnapshot, Strategy, Told};
+use rollcall_routing::{Affinity, Draw, PeerRoutes, RouteDigest, RouteSnapshot, Strategy, UpdateOutcome};
 use rollcall_types::{ClientId, Home, Incarnation, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,7 +117,7 @@ impl RemoteRoutes {
                 None => {}
             }
         }
-        for node in interested.untold {
+        for node in interested.unannounced {
             let own = self.routes.own_groups(topic).filter(|own| !interested.groups.contains(*own));
             let except = own.chain(&interested.groups).cloned().collect();
             let part = peers.entry(node).or_insert_with(NodeDelivery::plain);
@@ -183,7 +183,7 @@ impl RemoteRoutes {
             return Taken::Yes;
         }
         let snapshot = RouteSnapshot { incarnation, sequence: received.sequence, routes };
-        if self.routes.install(from, &snapshot) == Told::Known {
+        if self.routes.install(from, &snapshot) == UpdateOutcome::Known {
             self.received_as.insert(from, receiver);
         }
         Taken::Yes
@@ -196,17 +196,17 @@ impl RemoteRoutes {
         self.taken(from, incarnation, |routes| routes.compare(from, received))
     }
 
-    fn taken(&mut self, from: NodeId, of: Incarnation, update: impl FnOnce(&mut PeerRoutes) -> Told) -> Taken {
+    fn taken(&mut self, from: NodeId, of: Incarnation, update: impl FnOnce(&mut PeerRoutes) -> UpdateOutcome) -> Taken {
         match self.counts(from, of) {
             Counts::Yes => {}
             Counts::NotYet => return Taken::StartOver,
             Counts::Over => return Taken::Yes,
         }
         match update(&mut self.routes) {
-            Told::Known | Told::Over => Taken::Yes,
+            UpdateOutcome::Known | UpdateOutcome::Over => Taken::Yes,
             // One whose routes are not known gets everything, which covers any change.
-            Told::Missing if !self.routes.knows(from, Incarnation(0)) => Taken::Yes,
-            Told::Missing => Taken::StartOver,
+            UpdateOutcome::Missing if !self.routes.knows(from, Incarnation(0)) => Taken::Yes,
+            UpdateOutcome::Missing => Taken::StartOver,
         }
     }
 

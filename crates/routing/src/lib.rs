@@ -26,7 +26,7 @@ mod trie;
 
 pub use affinity::Affinity;
 pub use matching::filter_matches;
-pub use peer_routes::{Interested, PeerRoutes, Told};
+pub use peer_routes::{Interested, PeerRoutes, UpdateOutcome};
 pub use rollcall_types::{
     SHARE_PREFIX, TOPIC_BYTES_MAX, TopicFilterError, TopicNameError, check_topic_filter, check_topic_name,
     split_shared, topic_levels,

@@ -17,7 +17,7 @@ use std::{
 /// The outcome of a peer's announcement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
-pub enum Told {
+pub enum UpdateOutcome {
     /// It is known now, or was already.
     Known,
     /// Something before it is missing or differs: ask for all routes.
@@ -62,7 +62,7 @@ pub struct Interested {
     /// Nodes with plain subscriptions, or whose routes are not known.
     pub nodes: BTreeSet<NodeId>,
     /// Those of them whose routes are not known.
-    pub untold: BTreeSet<NodeId>,
+    pub unannounced: BTreeSet<NodeId>,
     /// Shared groups with members there, by their whole text.
     pub groups: BTreeSet<Arc<str>>,
 }
@@ -110,34 +110,34 @@ impl PeerRoutes {
     }
 
     /// Applies one change announced by a peer.
-    pub fn apply(&mut self, from: NodeId, change: &RouteChange) -> Told {
-        let Some(peer) = self.peers.get_mut(&from) else { return Told::Over };
+    pub fn apply(&mut self, from: NodeId, change: &RouteChange) -> UpdateOutcome {
+        let Some(peer) = self.peers.get_mut(&from) else { return UpdateOutcome::Over };
         if change.incarnation < peer.incarnation || change.incarnation <= peer.fenced {
-            return Told::Over;
+            return UpdateOutcome::Over;
         }
         let Some(sequence) = peer.sequence.filter(|_| change.incarnation == peer.incarnation) else {
-            return Told::Missing;
+            return UpdateOutcome::Missing;
         };
         if change.sequence <= sequence {
-            return Told::Known;
+            return UpdateOutcome::Known;
         }
         if change.sequence > sequence + 1 {
-            return Told::Missing;
+            return UpdateOutcome::Missing;
         }
         peer.sequence = Some(change.sequence);
         self.set(from, &change.route);
-        Told::Known
+        UpdateOutcome::Known
     }
 
     /// Installs a snapshot of a peer's routes.
-    pub fn install(&mut self, from: NodeId, snapshot: &RouteSnapshot) -> Told {
-        let Some(peer) = self.peers.get(&from) else { return Told::Over };
+    pub fn install(&mut self, from: NodeId, snapshot: &RouteSnapshot) -> UpdateOutcome {
+        let Some(peer) = self.peers.get(&from) else { return UpdateOutcome::Over };
         let older = snapshot.incarnation == peer.incarnation && peer.sequence.is_some_and(|s| s > snapshot.sequence);
         if snapshot.incarnation < peer.incarnation || snapshot.incarnation <= peer.fenced {
-            return Told::Over;
+            return UpdateOutcome::Over;
         }
         if older {
-            return Told::Known;
+            return UpdateOutcome::Known;
         }
         self.forget(from);
         if let Some(peer) = self.peers.get_mut(&from) {
@@ -147,22 +147,22 @@ impl PeerRoutes {
         for route in &snapshot.routes {
             self.set(from, route);
         }
-        Told::Known
+        UpdateOutcome::Known
     }
 
     /// Compares a peer's digest with its known routes. Changes in flight do not matter: announcements arrive in order.
-    pub fn compare(&self, from: NodeId, received: RouteDigest) -> Told {
-        let Some(peer) = self.peers.get(&from) else { return Told::Over };
+    pub fn compare(&self, from: NodeId, received: RouteDigest) -> UpdateOutcome {
+        let Some(peer) = self.peers.get(&from) else { return UpdateOutcome::Over };
         if received.incarnation < peer.incarnation || received.incarnation <= peer.fenced {
-            return Told::Over;
+            return UpdateOutcome::Over;
         }
         let known = peer.sequence.map(|sequence| (peer.incarnation, sequence, peer.digest));
         match known {
             Some((incarnation, sequence, _)) if incarnation == received.incarnation && sequence > received.sequence => {
-                Told::Known
+                UpdateOutcome::Known
             }
-            Some(known) if known == (received.incarnation, received.sequence, received.digest) => Told::Known,
-            _ => Told::Missing,
+            Some(known) if known == (received.incarnation, received.sequence, received.digest) => UpdateOutcome::Known,
+            _ => UpdateOutcome::Missing,
         }
     }
 
@@ -179,8 +179,8 @@ impl PeerRoutes {
             let unannounced = peer.sequence.is_none() && peer.alive.is_some_and(|alive| alive > peer.fenced);
             unannounced.then_some(*node)
         };
-        let untold: BTreeSet<NodeId> = self.peers.iter().filter_map(unknown).collect();
-        let mut interested = Interested { nodes: untold.clone(), untold, groups: BTreeSet::new() };
+        let unannounced: BTreeSet<NodeId> = self.peers.iter().filter_map(unknown).collect();
+        let mut interested = Interested { nodes: unannounced.clone(), unannounced, groups: BTreeSet::new() };
         if self.table.is_empty() {
             return interested;
         }

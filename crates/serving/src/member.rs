@@ -190,7 +190,7 @@ async fn serve_subscribers(broker: Arc<Broker>, sys_interval: Duration, stop: Ca
         }
     };
     let expired = Arc::clone(&broker).end_expired();
-    let events = Arc::clone(&broker).tell_session_events();
+    let events = Arc::clone(&broker).publish_session_events();
     let serving = async { tokio::join!(retained, shared, events, system_topics, lag, expired) };
     tokio::select! {
         biased;

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use rollcall_authenticators::{Devices, IdentityFrom, X509};
 use rollcall_cluster::{CertificateFields, CertificateState, DeviceCertificate};
 use rollcall_contracts::{
-    Authenticator, CannotSay, CertificateTold, ClientCertificate, DeviceRegistry, Presented, Verdict, certificate_id,
+    Authenticator, CannotSay, CertificateOutcome, ClientCertificate, DeviceRegistry, Presented, Verdict, certificate_id,
 };
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ struct Registry {
     devices: Mutex<BTreeMap<[u8; 32], DeviceCertificate>>,
     inactive_authority: Mutex<bool>,
     down: Mutex<bool>,
-    told: Mutex<Vec<(CertificateTold, String)>>,
+    told: Mutex<Vec<(CertificateOutcome, String)>>,
 }
 
 #[async_trait]
@@ -43,7 +43,7 @@ impl DeviceRegistry for Registry {
         Ok(self.devices.lock().unwrap().insert(*fingerprint, device).is_none())
     }
 
-    fn tell(&self, what: CertificateTold, client_id: &str, _: &[u8; 32], _: &DeviceCertificate) {
+    fn publish_event(&self, what: CertificateOutcome, client_id: &str, _: &[u8; 32], _: &DeviceCertificate) {
         self.told.lock().unwrap().push((what, client_id.to_owned()));
     }
 }
@@ -144,7 +144,7 @@ async fn a_certificate_that_comes_first_is_registered_where_that_is_wanted() {
         let device = registry.devices.lock().unwrap()[&[1; 32]].clone();
         assert_eq!((device.state, device.just_in_time, device.common_name.as_str()), (state, true, "device-1"));
         let told = registry.told.lock().unwrap().clone();
-        let registered = (CertificateTold::Registered, "c".to_owned());
+        let registered = (CertificateOutcome::Registered, "c".to_owned());
         assert_eq!(told.iter().filter(|one| **one == registered).count(), 1);
         assert_eq!(told.len(), if accepted { 1 } else { 3 });
         // One that no registered authority signed is nobody's.

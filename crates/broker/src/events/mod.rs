@@ -149,7 +149,7 @@ impl Broker {
 
     /// Publishes the events of this node's sessions, here and to the other nodes, for as long as it is polled. One caller at a
     /// time.
-    pub async fn tell_session_events(self: Arc<Self>) {
+    pub async fn publish_session_events(self: Arc<Self>) {
         let Some(mut waiting) = self.session_events.waiting.lock().take() else { return };
         let mut unanswered = JoinSet::new();
         loop {

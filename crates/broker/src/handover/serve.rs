@@ -136,7 +136,7 @@ impl Broker {
         let Ok(session) = self.held_or_kept(&client_id).await else { return encode(&Reply::Unavailable) };
         let Some(session) = session else { return encode(&Reply::None) };
         if let Some(progress) = self.event_progress.as_ref().filter(|_| !events.is_empty())
-            && timeout(EVENTS_WITHIN, progress.told(events)).await.is_err()
+            && timeout(EVENTS_WITHIN, progress.wait_delivered(events)).await.is_err()
         {
             tracing::warn!("a session moves before all events are told here; its client sees it by prev_epoch");
         }

@@ -45,7 +45,7 @@ impl ClaimUpdates {
 
 impl Broker {
     /// Handles a feed entry; only claims matter. Call in feed order. Never blocks.
-    pub fn claim_told(&self, partition: PartitionId, entry: &FeedEntry) {
+    pub fn observe_claim(&self, partition: PartitionId, entry: &FeedEntry) {
         if entry.transition != Transition::Connected {
             return;
         }

@@ -295,7 +295,7 @@ impl Subscriptions {
 
     /// One page of the routes announced to the other nodes.
     pub(crate) fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
-        self.routes.0.as_ref().map(|routes| routes.told(prefix, after, most)).unwrap_or_default()
+        self.routes.0.as_ref().map(|routes| routes.announced_routes(prefix, after, most)).unwrap_or_default()
     }
 
     /// The members of one shared subscription, so many at most.

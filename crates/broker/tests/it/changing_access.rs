@@ -17,7 +17,7 @@ async fn a_subscription_that_is_allowed_no_more_is_taken_away_and_told() {
     let (reader, writer, watcher) = (world.connect("r").await, world.connect("w").await, world.connect("e").await);
     world.subscribe(&watcher, "$events/session_unsubscribed");
     let mut telling = JoinSet::new();
-    telling.spawn(world.broker.clone().tell_session_events());
+    telling.spawn(world.broker.clone().publish_session_events());
     for filter in ["t", "u", "$share/g/t"] {
         world.subscribe_at(&reader, filter, QoS::AtLeastOnce);
     }

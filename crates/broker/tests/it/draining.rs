@@ -28,12 +28,12 @@ async fn b_131_a_drain_closes_in_waves_and_waits_for_the_sockets_and_the_release
             runtime.block_on(world.broker.drain(Duration::from_millis(1200), Order::Moved, Some("n2:1883".into())))
         })
     };
-    let told = |clients: &[(OpenSocket, HeldClaim)]| {
+    let notified = |clients: &[(OpenSocket, HeldClaim)]| {
         clients.iter().filter(|(_, held)| held.connection().ordered() == Some(Order::Moved)).count()
     };
     let mut waves = vec![];
-    while told(&clients) < 9 {
-        let now = told(&clients);
+    while notified(&clients) < 9 {
+        let now = notified(&clients);
         if now > 0 && waves.last() != Some(&now) {
             waves.push(now);
         }
@@ -46,7 +46,7 @@ async fn b_131_a_drain_closes_in_waves_and_waits_for_the_sockets_and_the_release
         held.release(DisconnectReason::ServerShutdown);
         drop(socket);
     }
-    assert_eq!(draining.await.unwrap(), DrainReport { told: 9, left: 0, released: true });
+    assert_eq!(draining.await.unwrap(), DrainReport { notified: 9, left: 0, released: true });
     assert_eq!(world.store.released().len(), 9);
 }
 
@@ -56,7 +56,7 @@ async fn a_drain_ends_at_its_budget_even_if_a_socket_does_not_close() {
     let clients = clients(&world, 1).await;
     world.store.all_released.store(false, Ordering::SeqCst);
     let report = world.broker.drain(Duration::from_millis(60), Order::Shutdown, None).await;
-    assert_eq!(report, DrainReport { told: 1, left: 1, released: false });
+    assert_eq!(report, DrainReport { notified: 1, left: 1, released: false });
     assert_eq!(next(clients[0].1.connection()), Some(ToConnection::End(Order::NodeLost)), "patience is over");
 }
 

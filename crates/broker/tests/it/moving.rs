@@ -330,7 +330,7 @@ impl EventProgress for Progress {
         vec![(PartitionId(3), FeedPosition::behind(LogIndex(7)))]
     }
 
-    async fn told(&self, until: &[(PartitionId, FeedPosition)]) {
+    async fn wait_delivered(&self, until: &[(PartitionId, FeedPosition)]) {
         self.asked.lock().unwrap().extend(until);
         self.may_tell.notified().await;
     }

@@ -156,6 +156,6 @@ impl Pair {
             transition: Transition::Connected,
             facts: Some(facts.into()),
         };
-        self.old.broker.claim_told(PartitionId(0), &entry);
+        self.old.broker.observe_claim(PartitionId(0), &entry);
     }
 }

@@ -6,7 +6,7 @@ use rollcall_cluster::DeviceCertificate;
 
 /// What happened to a certificate at a connect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CertificateTold {
+pub enum CertificateOutcome {
     /// It was registered.
     Registered,
     /// It was refused, since it does not count.
@@ -39,9 +39,9 @@ pub trait DeviceRegistry: Send + Sync + 'static {
     ) -> Result<bool, CannotSay>;
 
     /// Publishes a certificate event. Never waits.
-    fn tell(
+    fn publish_event(
         &self,
-        what: CertificateTold,
+        what: CertificateOutcome,
         client_id: &str,
         fingerprint: &[u8; FINGERPRINT_BYTES],
         device: &DeviceCertificate,

@@ -1,7 +1,7 @@
 //! The events of certificates as the outside reads them: one was registered at a connect, or rejected since it does not
 //! count.
 
-use crate::CertificateTold;
+use crate::CertificateOutcome;
 use rollcall_cluster::DeviceCertificate;
 use serde::Serialize;
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug)]
 pub struct CertificateEvent<'a> {
     /// What happened.
-    pub outcome: CertificateTold,
+    pub outcome: CertificateOutcome,
     /// Which client it was, as it calls itself.
     pub client_id: &'a str,
     /// What the certificate is known by.
@@ -31,13 +31,13 @@ struct Fields<'a> {
     timestamp: u64,
 }
 
-impl CertificateTold {
+impl CertificateOutcome {
     /// The value of the field `event`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            CertificateTold::Registered => "certificate.registered",
-            CertificateTold::Rejected => "certificate.rejected",
+            CertificateOutcome::Registered => "certificate.registered",
+            CertificateOutcome::Rejected => "certificate.rejected",
         }
     }
 
@@ -45,8 +45,8 @@ impl CertificateTold {
     #[must_use]
     pub fn topic(self) -> &'static str {
         match self {
-            CertificateTold::Registered => "$events/certificate_registered",
-            CertificateTold::Rejected => "$events/certificate_rejected",
+            CertificateOutcome::Registered => "$events/certificate_registered",
+            CertificateOutcome::Rejected => "$events/certificate_rejected",
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The table of fields in `docs/reference/events.md` against the events as they are written.
 
-use crate::{CertificateEvent, CertificateTold, ClientEvent, SessionEnded, SessionEvent, SubscriptionChange};
+use crate::{CertificateEvent, CertificateOutcome, ClientEvent, SessionEnded, SessionEvent, SubscriptionChange};
 use rollcall_cluster::{CertificateState, DeviceCertificate};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_types::{
@@ -62,7 +62,7 @@ fn written() -> BTreeMap<String, BTreeSet<String>> {
         changed_at: ClusterTime(1),
     };
     let certificate =
-        CertificateEvent { outcome: CertificateTold::Registered, client_id: "c", id: "i", device: &device };
+        CertificateEvent { outcome: CertificateOutcome::Registered, client_id: "c", id: "i", device: &device };
     let mut written: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for event in [
         client(Transition::Connected),

@@ -11,5 +11,5 @@ pub trait EventProgress: Send + Sync + 'static {
     fn begun(&self) -> Vec<(PartitionId, FeedPosition)>;
 
     /// Returns once every event up to these places was delivered here. The caller sets the timeout.
-    async fn told(&self, until: &[(PartitionId, FeedPosition)]);
+    async fn wait_delivered(&self, until: &[(PartitionId, FeedPosition)]);
 }

@@ -20,7 +20,7 @@ pub trait RouteBoard: Send + Sync + 'static {
 
     /// The next page of the routes currently announced, in the order of filters: behind `after` (from the first, where that is
     /// empty), beginning with `prefix`; each with how many subscriptions it stands for.
-    fn told(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)>;
+    fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)>;
 
     /// Waits for the other nodes: from then on whatever they accept reaches the subscriptions announced before this call.
     /// `None` when there is no other. A node that does not answer is counted out with its lease.

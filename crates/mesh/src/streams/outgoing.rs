@@ -107,7 +107,7 @@ impl OutgoingStreams {
     ///
     /// # Errors
     /// See [`NotQueued`].
-    pub fn try_send_untold(&self, to: NodeId, item: Bytes) -> Result<(), NotQueued> {
+    pub fn try_send_without_receipt(&self, to: NodeId, item: Bytes) -> Result<(), NotQueued> {
         self.queue(to, &item)?.try_push_without_receipt(item)
     }
 

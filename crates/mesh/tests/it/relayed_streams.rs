@@ -111,7 +111,7 @@ async fn nothing_counts_as_taken_while_no_way_is_left_and_everything_is_taken_on
         held.push(one);
         assert!(held.len() < 65, "the queue has an end");
     }
-    assert_eq!(trio.streams.try_send_untold(PEER, large).err(), Some(NotQueued::Full));
+    assert_eq!(trio.streams.try_send_without_receipt(PEER, large).err(), Some(NotQueued::Full));
     assert!(futures_util::poll!(hanging.as_mut()).is_pending());
     trio.wire.set(Mode::Pass);
     assert!(within(hanging).await.is_some());

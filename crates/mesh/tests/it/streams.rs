@@ -187,14 +187,14 @@ async fn a_peer_that_takes_nothing_makes_senders_wait_until_its_stream_ends() {
         sent.push(one);
     }
     assert_eq!(sent.len(), 64, "64 MiB");
-    assert_eq!(pair.streams.try_send_untold(PEER, item(0)).err(), Some(NotQueued::Full));
+    assert_eq!(pair.streams.try_send_without_receipt(PEER, item(0)).err(), Some(NotQueued::Full));
     let waiting = pair.streams.send(PEER, item(1));
     tokio::pin!(waiting);
     assert!(futures_util::poll!(&mut waiting).is_pending(), "the sender waits");
     pair.streams.set_peers(&BTreeSet::new());
     assert_eq!(within(waiting).await.err(), Some(NotQueued::Gone));
     assert!(!within(sent.pop().unwrap().taken()).await);
-    assert_eq!(pair.streams.try_send_untold(PEER, item(0)).err(), Some(NotQueued::Gone));
+    assert_eq!(pair.streams.try_send_without_receipt(PEER, item(0)).err(), Some(NotQueued::Gone));
     within(pair.streams.shutdown()).await;
 }
 

@@ -129,7 +129,7 @@ async fn a_drain_tells_mqtt_5_clients_and_refuses_new_ones() {
     let mut silent = world.open().await;
     until("three sockets", || world.broker.connections() == 3).await;
     let report = world.broker.drain(Duration::from_millis(800), Order::Shutdown, Some("n2:1883".into())).await;
-    assert_eq!((report.told, report.left, report.released), (2, 0, true));
+    assert_eq!((report.notified, report.left, report.released), (2, 0, true));
     let rest = five.rest().await;
     assert_eq!(rest, b"\xe0\x0c\x8b\x0a\x1c\x00\x07n2:1883", "with a server reference");
     three.closed().await;

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use rollcall_broker::Broker;
 use rollcall_cluster::{CertificateState, ClusterChange, ClusterOutcome, ClusterState, DeviceCertificate};
 use rollcall_contracts::{
-    CannotSay, CertificateEvent, CertificateTold, DeviceRegistry, FINGERPRINT_BYTES, certificate_id,
+    CannotSay, CertificateEvent, CertificateOutcome, DeviceRegistry, FINGERPRINT_BYTES, certificate_id,
 };
 use rollcall_raft::Replication;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -119,9 +119,9 @@ impl DeviceRegistry for ReplicatedDevices {
         Ok(made)
     }
 
-    fn tell(
+    fn publish_event(
         &self,
-        outcome: CertificateTold,
+        outcome: CertificateOutcome,
         client_id: &str,
         fingerprint: &[u8; FINGERPRINT_BYTES],
         device: &DeviceCertificate,
@@ -140,7 +140,7 @@ impl DeviceRegistry for ReplicatedDevices {
 
 /// A [`CertificateEvent`] on its way to the broker, which is built after the authenticators.
 pub(crate) struct DeviceEvent {
-    outcome: CertificateTold,
+    outcome: CertificateOutcome,
     client_id: String,
     id: String,
     device: DeviceCertificate,

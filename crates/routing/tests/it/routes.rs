@@ -2,7 +2,7 @@
 
 use proptest::{collection::vec, prelude::*};
 use rollcall_routing::{
-    Draw, OwnRoutes, PeerRoutes, Route, RouteChange, RouteDigest, RouteSnapshot, Strategy as Choice, Told,
+    Draw, OwnRoutes, PeerRoutes, Route, RouteChange, RouteDigest, RouteSnapshot, Strategy as Choice, UpdateOutcome,
     filter_matches, split_shared,
 };
 use rollcall_types::{Home, Incarnation, NodeId};
@@ -49,7 +49,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn tell(routes: &mut PeerRoutes, sent: &Sent) -> Told {
+fn tell(routes: &mut PeerRoutes, sent: &Sent) -> UpdateOutcome {
     match sent {
         Sent::Change(change) => routes.apply(PEER, change),
         Sent::All(snapshot) => routes.install(PEER, snapshot),
@@ -94,7 +94,7 @@ proptest! {
                 Step::Arrives { place, again } if !under_way.is_empty() => {
                     let place = place % under_way.len();
                     let sent = if again { under_way[place].clone() } else { under_way.remove(place) };
-                    if tell(&mut routes, &sent) == Told::Missing {
+                    if tell(&mut routes, &sent) == UpdateOutcome::Missing {
                         under_way.push(Sent::All(own.snapshot()));
                     }
                 }
@@ -110,10 +110,10 @@ proptest! {
         for sent in under_way {
             let _ = tell(&mut routes, &sent);
         }
-        if tell(&mut routes, &Sent::Short(own.digest())) == Told::Missing {
-            prop_assert_eq!(tell(&mut routes, &Sent::All(own.snapshot())), Told::Known);
+        if tell(&mut routes, &Sent::Short(own.digest())) == UpdateOutcome::Missing {
+            prop_assert_eq!(tell(&mut routes, &Sent::All(own.snapshot())), UpdateOutcome::Known);
         }
-        prop_assert_eq!(tell(&mut routes, &Sent::Short(own.digest())), Told::Known);
+        prop_assert_eq!(tell(&mut routes, &Sent::Short(own.digest())), UpdateOutcome::Known);
         model.retain(|_, count| *count > 0);
         for topic in TOPICS {
             let wants = |filter: &str| filter_matches(split_shared(filter).map_or(filter, |(_, bare)| bare), topic);
@@ -139,14 +139,14 @@ fn who_has_not_told_its_routes_wants_everything_and_a_fenced_one_nothing() {
     own.begin(Incarnation(3));
     own.add("a");
     own.add("$share/g/x");
-    assert_eq!(routes.install(PEER, &own.snapshot()), Told::Known);
+    assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::Known);
     assert!(routes.knows(PEER, Incarnation(3)) && !routes.knows(PEER, Incarnation(4)));
     assert_eq!(routes.interested("a").nodes, BTreeSet::from([PEER]));
     assert!(routes.interested("x").nodes.is_empty() && routes.interested("x").groups.len() == 1);
     routes.fence(PEER, Incarnation(3));
     assert_eq!(routes.interested("a"), Default::default());
     assert_eq!(routes.interested("x"), Default::default());
-    assert_eq!(routes.install(PEER, &own.snapshot()), Told::Over, "it never revives");
+    assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::Over, "it never revives");
     routes.set_peers(&alive(4));
     assert_eq!(routes.interested("a").nodes, BTreeSet::from([PEER]), "the next one has not told yet");
     routes.set_peers(&BTreeMap::new());
@@ -181,7 +181,7 @@ proptest! {
             let told = (*count > 0).then(|| Route { filter: GROUP.to_owned(), count: *count, away: false });
             let snapshot =
                 RouteSnapshot { incarnation: Incarnation(1), sequence: 0, routes: told.into_iter().collect() };
-            prop_assert_eq!(routes.install(*node, &snapshot), Told::Known);
+            prop_assert_eq!(routes.install(*node, &snapshot), UpdateOutcome::Known);
             members.insert(Home::Peer(*node), *count);
         }
         members.retain(|_, count| *count > 0);
@@ -194,7 +194,7 @@ proptest! {
         prop_assert_eq!(chosen, members.iter().map(|(home, count)| (*home, count * rounds)).collect::<BTreeMap<_, _>>());
         let found = routes.interested("a/b");
         prop_assert_eq!(!found.groups.is_empty(), there.iter().any(|count| *count > 0));
-        prop_assert!(found.nodes.is_empty() && found.untold.is_empty());
+        prop_assert!(found.nodes.is_empty() && found.unannounced.is_empty());
         prop_assert_eq!(routes.own_groups("a/b").count(), usize::from(here > 0));
         prop_assert_eq!(routes.own_groups("b/b").count(), 0);
         // A node that is fenced is chosen no more, and its members do not come back.
@@ -217,7 +217,7 @@ fn whether_all_members_are_away_is_told_and_matters_while_others_are_left() {
     let mut routes = PeerRoutes::new();
     routes.set_peers(&alive(1));
     routes.set_own(GROUP, 1, true);
-    assert_eq!(routes.install(PEER, &own.snapshot()), Told::Known);
+    assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::Known);
     let draw = Draw { random: 0, client_hash: 0 };
     let chosen = |routes: &PeerRoutes, tried: &[Home]| {
         let tried = tried.iter().copied().collect();
@@ -228,12 +228,12 @@ fn whether_all_members_are_away_is_told_and_matters_while_others_are_left() {
     assert_eq!(own.set_members(GROUP, 2, false), None, "nothing new");
     let gone = own.set_members(GROUP, 2, true).unwrap();
     assert_eq!(gone.route, Route { filter: GROUP.to_owned(), count: 2, away: true });
-    assert_eq!(routes.apply(PEER, &gone), Told::Known);
+    assert_eq!(routes.apply(PEER, &gone), UpdateOutcome::Known);
     assert_eq!(chosen(&routes, &[]), BTreeSet::from([Home::Here, Home::Peer(PEER)]));
-    assert_eq!(routes.compare(PEER, own.digest()), Told::Known);
+    assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::Known);
     let left = own.set_members(GROUP, 0, true).unwrap();
     assert!(!left.route.away);
-    assert_eq!(routes.apply(PEER, &left), Told::Known);
-    assert_eq!(routes.compare(PEER, own.digest()), Told::Known);
+    assert_eq!(routes.apply(PEER, &left), UpdateOutcome::Known);
+    assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::Known);
     assert_eq!(chosen(&routes, &[]), BTreeSet::from([Home::Here]));
 }

@@ -77,7 +77,7 @@ impl FeedSink for FeedReader {
                     // What comes next says whose it is to publish.
                     None => drop(self.held_wills.lock().insert(partition, Arc::clone(entry))),
                 },
-                Transition::Connected => self.broker.claim_told(partition, entry),
+                Transition::Connected => self.broker.observe_claim(partition, entry),
                 Transition::Disconnected(_) => {}
             }
         }

@@ -75,7 +75,7 @@ impl EventProgress for EventMarks {
         partitions.iter().map(|(partition, mark)| (*partition, mark.begun.max(mark.reached))).collect()
     }
 
-    async fn told(&self, until: &[(PartitionId, FeedPosition)]) {
+    async fn wait_delivered(&self, until: &[(PartitionId, FeedPosition)]) {
         loop {
             let moved = self.moved.notified();
             tokio::pin!(moved);
@@ -102,7 +102,7 @@ mod tests {
 
     fn is_delivered(marks: &EventMarks, until: FeedPosition) -> bool {
         let until = [(P, until)];
-        let wait = std::pin::pin!(EventProgress::told(marks, &until));
+        let wait = std::pin::pin!(EventProgress::wait_delivered(marks, &until));
         wait.poll(&mut std::task::Context::from_waker(std::task::Waker::noop())).is_ready()
     }
 
@@ -139,7 +139,7 @@ mod tests {
     async fn who_waits_is_woken() {
         let marks = EventMarks::default();
         let until = [(P, at(1))];
-        let wait = EventProgress::told(&marks, &until);
+        let wait = EventProgress::wait_delivered(&marks, &until);
         let (_, ()) = tokio::join!(wait, async { marks.delivered(P, at(1)) });
     }
 }

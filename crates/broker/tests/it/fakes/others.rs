@@ -113,7 +113,7 @@ impl RouteBoard for FakeBoard {
         self.told.lock().unwrap().push(format!("{group} {count}{away}"));
     }
 
-    fn told(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
+    fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
         let routes = self.routes.lock().unwrap();
         let wanted = routes.iter().filter(|(filter, _)| filter.starts_with(prefix) && filter.as_str() > after);
         wanted.take(most).map(|(filter, count)| (filter.clone(), *count)).collect()

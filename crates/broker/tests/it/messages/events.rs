@@ -131,7 +131,7 @@ async fn what_a_client_subscribes_to_is_told_in_order() {
         );
     }
     let mut telling = JoinSet::new();
-    telling.spawn(Arc::clone(&world.broker).tell_session_events());
+    telling.spawn(Arc::clone(&world.broker).publish_session_events());
     let got = arrived(watcher.connection(), 21).await;
     assert_eq!(got[0].message.topic, "$events/session_subscribed", "its own");
     for (round, pair) in got[1..].chunks(2).enumerate() {
@@ -164,7 +164,7 @@ async fn the_end_of_a_session_is_told_once_with_the_number_of_its_subscriptions(
     }
     drop(car);
     let mut telling = JoinSet::new();
-    telling.spawn(Arc::clone(&world.broker).tell_session_events());
+    telling.spawn(Arc::clone(&world.broker).publish_session_events());
     let got = arrived(watcher.connection(), 1).await;
     let told = String::from_utf8(got[0].message.payload.clone()).unwrap();
     assert!(
