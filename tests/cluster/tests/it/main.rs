@@ -2,11 +2,13 @@
 //!
 //! Scenarios that measure times run alone, whatever the number of test threads; the others a few at a time
 //! (`Options::alone`). Those that need root, loop devices or another program say so aloud when it is missing, and fail where
-//! `ROLLCALL_SCENARIOS_ALL` is set.
+//! `ROLLCALL_SCENARIOS_ALL` is set. Scenarios that leave their cluster whole share one: a test at the end of their file calls
+//! them in turn.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod access;
+mod common;
 mod demo;
 mod faults;
 mod interop;

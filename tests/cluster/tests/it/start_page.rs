@@ -1,9 +1,10 @@
 //! `docs/start.md`, typed in as it stands: every command of it, in one shell, and every answer that it shows.
 
+use crate::common::Process;
 use rollcall_test_cluster::{binary, deadline, tools};
 use std::{
     fs::{self, File},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::Duration,
 };
 
@@ -28,16 +29,6 @@ fn blocks(page: &str) -> Vec<(&str, String)> {
         }
     }
     blocks
-}
-
-/// A process that ends with the test, however that ends.
-struct Shell(Child);
-
-impl Drop for Shell {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
 }
 
 #[test]
@@ -71,7 +62,7 @@ fn a_newcomer_who_types_what_the_page_says_sees_what_it_shows() {
         .stderr(File::create(folder.path().join("errors")).unwrap())
         .spawn()
         .unwrap();
-    let mut shell = Shell(shell);
+    let mut shell = Process(shell);
     let said = || fs::read_to_string(&output).unwrap() + &fs::read_to_string(folder.path().join("errors")).unwrap();
     let ended = deadline::until("all was typed", WITHIN, || match shell.0.try_wait() {
         Ok(Some(status)) => Ok(status),

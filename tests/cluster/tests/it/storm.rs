@@ -21,7 +21,7 @@ use rollcall_test_cluster::{Answer, Cluster, Options, deadline, metrics};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::OnceLock;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::thread;
 use std::time::{Duration, Instant};
 use subscriber::{Finish, Marks, Record, listen};
@@ -79,9 +79,9 @@ fn answered(client: u32, answer: &Answer) -> Answered {
 }
 
 /// Waits for so many more connects.
-fn more_connects(progress: &Progress, more: u64, limit: Duration) {
-    let before = progress.connects.load(SeqCst);
-    deadline::until("clients come and go", limit, || match progress.connects.load(SeqCst) - before {
+pub(crate) fn more_connects(connects: &AtomicU64, more: u64, limit: Duration) {
+    let before = connects.load(SeqCst);
+    deadline::until("clients come and go", limit, || match connects.load(SeqCst) - before {
         enough if enough >= more => Ok(()),
         fewer => Err(format!("{fewer} connects of {more}")),
     });
@@ -92,18 +92,18 @@ fn more_connects(progress: &Progress, more: u64, limit: Duration) {
 fn kill_in_turn(cluster: &mut Cluster, spared: usize, progress: &Progress, (kills, share): (u64, u64)) {
     let mut last = None;
     for _ in 0..kills {
-        more_connects(progress, share, within(share));
+        more_connects(&progress.connects, share, within(share));
         let leader = cluster.leader();
         let may_die = |node: &usize| *node != spared && Some(*node) != last;
         let victim =
             Some(leader).filter(may_die).or((0..cluster.nodes.len()).find(may_die)).expect("one of the others");
         last = Some(victim);
         cluster.nodes[victim].kill();
-        more_connects(progress, share / 10, within(share / 10));
+        more_connects(&progress.connects, share / 10, within(share / 10));
         cluster.nodes[victim].start();
         cluster.wait_node_ready(victim);
     }
-    more_connects(progress, share, within(share));
+    more_connects(&progress.connects, share, within(share));
 }
 
 /// Waits until none of the clients is online, as a node tells it.

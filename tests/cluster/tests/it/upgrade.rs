@@ -7,9 +7,10 @@
 
 mod load;
 
+use crate::common::next_message;
 use load::{Load, attempt};
 use rollcall_test_cluster::http::{self, basic};
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Delivered, Version};
+use rollcall_test_cluster::mqtt::{Connect, Connection, Delivered, Version};
 use rollcall_test_cluster::{Cluster, Options, binary};
 use rollcall_test_cluster::{config::ADMIN, mqtt::user_connect};
 use std::collections::BTreeMap;
@@ -66,17 +67,7 @@ fn text_of(message: Delivered) -> (String, String) {
 
 /// So many messages, as they come.
 fn take(connection: &mut Connection, count: usize) -> Vec<(String, String)> {
-    let mut taken = Vec::new();
-    while taken.len() < count {
-        match connection.next(ARRIVES_WITHIN) {
-            Arrival::Packet(packet) => {
-                connection.answer(&packet).unwrap();
-                taken.extend(packet.delivered(connection.version()).map(text_of));
-            }
-            other => panic!("{count} messages were to come, and after {taken:?}: {other:?}"),
-        }
-    }
-    taken
+    (0..count).map(|_| text_of(next_message(connection, ARRIVES_WITHIN))).collect()
 }
 
 /// Stops a node as planned and starts it with this program, while a client whose session is on another node is away.

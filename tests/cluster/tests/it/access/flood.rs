@@ -1,8 +1,9 @@
 //! A flood of connections that never become clients: half open, slow, garbage. Healthy clients get in beside it, and
 //! queries are answered.
 
+use crate::common::total;
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind};
-use rollcall_test_cluster::{Cluster, Options, deadline, metrics, open_files};
+use rollcall_test_cluster::{Cluster, Options, deadline, open_files};
 use rollcall_test_cluster::{ending::StopsThreads, mqtt::user_connect};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -140,8 +141,7 @@ fn all_healthy_ones(cluster: &Cluster, flood: &Flood) -> (usize, usize) {
 }
 
 fn unanswered(cluster: &Cluster, cause: &str) -> f64 {
-    let samples = metrics::samples(cluster.nodes[0].addresses.admin, "rollcall_connections_unanswered_total").unwrap();
-    samples.iter().filter(|sample| sample.labels.contains(cause)).map(|sample| sample.value).sum()
+    total(cluster, 0, "rollcall_connections_unanswered_total", cause)
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Limits of the instance: levels and rates follow the demand from node to node, and what is beyond them is refused in the
 //! words of its version.
 
+use crate::common::{ALL, total};
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Refused, Version, kind};
 use rollcall_test_cluster::{Cluster, Options, deadline, metrics};
 use rollcall_test_cluster::{ending::StopsThreads, mqtt::user_connect};
@@ -20,12 +21,8 @@ const ASKERS: u32 = 4;
 const COUNTED_FOR: Duration = Duration::from_secs(3);
 
 fn limited(cluster: &Cluster, kind: &str) -> f64 {
-    let of_node = |place: usize| {
-        let samples = metrics::samples(cluster.nodes[place].addresses.admin, "rollcall_quota_limited_total").unwrap();
-        let label = format!("kind=\"{kind}\"");
-        samples.iter().filter(|sample| sample.labels.contains(&label)).map(|sample| sample.value).sum::<f64>()
-    };
-    (0..cluster.nodes.len()).map(of_node).sum()
+    let label = format!("kind=\"{kind}\"");
+    ALL.iter().map(|place| total(cluster, *place, "rollcall_quota_limited_total", &label)).sum()
 }
 
 fn connect(cluster: &Cluster, place: usize, version: Version, client_id: &str) -> Result<Connection, u8> {

@@ -1,9 +1,11 @@
 //! The instance's quota follows the demand from node to node, over a death and a cut, and is never exceeded.
 
-use rollcall_test_cluster::config::USER;
+use crate::common::{call, has_namespaces, parsed};
+use rollcall_test_cluster::config::{OPERATOR, USER};
 use rollcall_test_cluster::ending::StopsThreads;
-use rollcall_test_cluster::http::{basic, post_json, request};
-use rollcall_test_cluster::{Cluster, Options, tools};
+use rollcall_test_cluster::http::{basic, post_json};
+use rollcall_test_cluster::{Cluster, Options};
+use serde_json::Value;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -80,15 +82,6 @@ fn ask(nodes: &[SocketAddr], at: &AtomicUsize, over: &AtomicBool, log: &Log) {
     }
 }
 
-/// What the management API of a node says of all nodes: granted a second.
-fn granted(cluster: &Cluster, place: usize) -> Result<u64, String> {
-    let admin = cluster.nodes[place].addresses.admin;
-    let authorization = basic(rollcall_test_cluster::config::OPERATOR.0, rollcall_test_cluster::config::OPERATOR.1);
-    let response = request(admin, "GET", "/api/v1/quota", &[("Authorization", &authorization)])?;
-    let value: serde_json::Value = serde_json::from_str(&response.text()).map_err(|error| error.to_string())?;
-    value["limits"][0]["granted"].as_u64().ok_or_else(|| response.text().to_string())
-}
-
 fn settled(what: &str, within: Duration, log: &Log) {
     pass(within);
     let rate = log.rate();
@@ -97,8 +90,7 @@ fn settled(what: &str, within: Duration, log: &Log) {
 
 #[test]
 fn the_quota_follows_the_demand_over_moves_a_death_and_a_cut_and_is_never_exceeded() {
-    let scenario = "the quota follows the demand";
-    if !tools::available(scenario, "root and `ip netns`", tools::namespaces()) {
+    if !has_namespaces("the quota follows the demand") {
         return;
     }
     let options = Options { messages_per_second: LIMIT, lease_ms: 3_000, ..Options::default() };
@@ -116,7 +108,8 @@ fn the_quota_follows_the_demand_over_moves_a_death_and_a_cut_and_is_never_exceed
         at.store(1, SeqCst);
         settled("the demand has moved", SETTLED_WITHIN, &log);
         for place in 0..3 {
-            let sum = granted(&cluster, place).unwrap();
+            let quota = parsed(&call(&cluster, (place, OPERATOR), "GET", "quota", &Value::Null));
+            let sum = quota["limits"][0]["granted"].as_u64().unwrap();
             assert!(sum <= u64::from(LIMIT) && sum >= 950, "{sum}");
         }
 

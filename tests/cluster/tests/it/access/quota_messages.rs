@@ -1,7 +1,8 @@
 //! The quota over MQTT messages, at three nodes: what each version sees of it, and that no second has more than the limit.
 
+use crate::common::{ALL, total};
 use rollcall_test_cluster::mqtt::{Connection, Version, user_connect};
-use rollcall_test_cluster::{Cluster, Options, metrics};
+use rollcall_test_cluster::{Cluster, Options};
 use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -61,11 +62,7 @@ fn most_in_a_second(mut answered: Vec<Answered>) -> usize {
 }
 
 fn dropped(cluster: &Cluster) -> f64 {
-    let of_node = |node: &rollcall_test_cluster::node::Node| {
-        let samples = metrics::samples(node.addresses.admin, "rollcall_messages_dropped_total").unwrap();
-        samples.iter().filter(|one| one.labels.contains("over_quota")).map(|one| one.value).sum::<f64>()
-    };
-    cluster.nodes.iter().map(of_node).sum()
+    ALL.iter().map(|place| total(cluster, *place, "rollcall_messages_dropped_total", "over_quota")).sum()
 }
 
 #[test]
@@ -93,13 +90,11 @@ fn no_second_has_more_messages_than_the_limit_and_each_version_hears_of_it_in_it
     println!("{fullest} in the fullest second, of {most}");
     assert!(fullest <= most, "{fullest} in one second, {most} allowed");
 
-    // MQTT 3 has no words for it: nothing is refused, and the answer comes when there is room.
-    for (place, version) in [(1, Version::V311), (2, Version::V31)] {
-        let answered = publish(nodes[place], version, "old");
-        println!("{version:?}: {:.0} a second", rate(&answered));
-        assert!(rate(&answered) >= SLOWED_MIN, "{version:?}: {:.0} a second", rate(&answered));
-        assert!(most_in_a_second(answered) <= most);
-    }
+    // MQTT 3 has no words for it: nothing is refused, and the answer comes when there is room. 3.1.1 is in `slowed`.
+    let answered = publish(nodes[2], Version::V31, "old");
+    println!("MQTT 3.1: {:.0} a second", rate(&answered));
+    assert!(rate(&answered) >= SLOWED_MIN, "MQTT 3.1: {:.0} a second", rate(&answered));
+    assert!(most_in_a_second(answered) <= most);
 
     // Of QoS 0 nobody hears anything; what is too much is dropped and counted.
     let before = dropped(&cluster);

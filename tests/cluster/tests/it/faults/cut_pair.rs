@@ -1,7 +1,8 @@
 //! Two nodes that do not reach each other while a third reaches both: everything goes on, over the third.
 
+use crate::common::{has_namespaces, next_text, total};
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
-use rollcall_test_cluster::{Cluster, Options, deadline, metrics, tools};
+use rollcall_test_cluster::{Cluster, Options, deadline, metrics};
 use rollcall_test_cluster::{ending::StopsThreads, mqtt::user_connect};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -127,23 +128,7 @@ fn wait_relayed(cluster: &Cluster, place: usize, pairs: usize, within: Duration)
 }
 
 fn relayed_calls(cluster: &Cluster, place: usize, direction: &str) -> f64 {
-    let samples = metrics::samples(cluster.nodes[place].addresses.admin, "rollcall_mesh_relayed_total").unwrap();
-    samples.iter().filter(|sample| sample.labels.contains(direction)).map(|sample| sample.value).sum()
-}
-
-/// The payload of the next message.
-fn take(connection: &mut Connection) -> Vec<u8> {
-    loop {
-        match connection.next(WITHIN) {
-            Arrival::Packet(packet) => {
-                connection.answer(&packet).unwrap();
-                if let Some(message) = packet.delivered(connection.version()) {
-                    return message.payload;
-                }
-            }
-            other => panic!("no message but {other:?}"),
-        }
-    }
+    total(cluster, place, "rollcall_mesh_relayed_total", direction)
 }
 
 /// What a client of the far node sees while its node does not reach the near one.
@@ -157,10 +142,10 @@ fn everything_works(cluster: &Cluster, near: usize, far: usize, round: usize) {
         let took = subscribing.elapsed();
         assert!(took < USUAL, "a SUBACK took {took:?}");
         assert_eq!(publisher.publish_acknowledged(&filter, b"x", false), Ok(0), "it matches at once");
-        assert_eq!(take(&mut device), b"x");
+        assert_eq!(next_text(&mut device, WITHIN), "x");
         let alone = format!("first/p2p/device-{round}-{number}");
         assert_eq!(publisher.publish_acknowledged(&alone, b"for you", false), Ok(0));
-        assert_eq!(take(&mut device), b"for you");
+        assert_eq!(next_text(&mut device, WITHIN), "for you");
     }
     assert!(begun.elapsed() < 20 * USUAL, "{:?}", begun.elapsed());
 
@@ -173,14 +158,13 @@ fn everything_works(cluster: &Cluster, near: usize, far: usize, round: usize) {
     assert_eq!(publisher.publish_acknowledged("travel", b"follows", false), Ok(0));
     let (mut here, connack) = Connection::connect(cluster.nodes[far].addresses.mqtt, &traveller).unwrap();
     assert!(connack.session_present, "the session came");
-    assert_eq!(take(&mut here), b"follows");
+    assert_eq!(next_text(&mut here, WITHIN), "follows");
     cluster.assert_online(&[near, far], &traveller.client_id(), true);
 }
 
 #[test]
 fn two_nodes_that_do_not_reach_each_other_go_on_over_the_third_and_by_their_own_link_once_it_heals() {
-    let scenario = "two nodes that do not reach each other";
-    if !tools::available(scenario, "root and `ip netns`", tools::namespaces()) {
+    if !has_namespaces("two nodes that do not reach each other") {
         return;
     }
     let cluster = Cluster::in_namespaces(Options { messages_per_second: 0, ..Options::default() });
@@ -237,8 +221,7 @@ fn two_nodes_that_do_not_reach_each_other_go_on_over_the_third_and_by_their_own_
 
 #[test]
 fn nothing_is_acknowledged_that_the_other_side_cannot_have_once_the_common_node_is_dead_too() {
-    let scenario = "a cut pair whose common node dies";
-    if !tools::available(scenario, "root and `ip netns`", tools::namespaces()) {
+    if !has_namespaces("a cut pair whose common node dies") {
         return;
     }
     let mut cluster = Cluster::in_namespaces(Options::default());
@@ -250,7 +233,7 @@ fn nothing_is_acknowledged_that_the_other_side_cannot_have_once_the_common_node_
     cluster.network.as_ref().unwrap().cut_pair(near, far);
     wait_relayed(&cluster, near, 1, NOTICED_WITHIN);
     assert_eq!(publisher.publish_acknowledged("t", b"over the third", false), Ok(0));
-    assert_eq!(take(&mut subscriber), b"over the third");
+    assert_eq!(next_text(&mut subscriber, WITHIN), "over the third");
 
     cluster.nodes[common].kill();
     publisher.send_publish("t", b"nowhere", 1, 700).unwrap();
@@ -271,5 +254,5 @@ fn nothing_is_acknowledged_that_the_other_side_cannot_have_once_the_common_node_
     assert_eq!(subscriber.subscribe_at("t", 1), Ok(Vec::new()));
     let mut publisher = cluster.connect(near, "publisher");
     assert_eq!(publisher.publish_acknowledged("t", b"again", false), Ok(0));
-    assert_eq!(take(&mut subscriber), b"again");
+    assert_eq!(next_text(&mut subscriber, WITHIN), "again");
 }

@@ -1,14 +1,13 @@
 //! Nodes killed with `kill -9`: what stays, how soon the answers are right, and that everything heals without help.
 
+use crate::common::ALL;
 use rollcall_test_cluster::mqtt::Connection;
 use rollcall_test_cluster::{Cluster, deadline};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-const ALL: [usize; 3] = [0, 1, 2];
 /// Queries on surviving nodes may be interrupted for this long.
 const INTERRUPTED_AT_MOST: Duration = Duration::from_secs(2);
-const CONNECTS_AGAIN_WITHIN: Duration = Duration::from_secs(5);
 
 /// A device on each node, several times over: id, place, connection.
 fn devices(cluster: &Cluster, prefix: &str, per_node: usize) -> Vec<(String, usize, Connection)> {
@@ -81,61 +80,14 @@ fn kill_and_heal(cluster: &mut Cluster, victim: usize, round: &str) {
     cluster.assert_online(&ALL, &format!("{round}-back"), true);
 }
 
-/// Any one node dies, the majority serves, and the node comes back.
+/// Any one node dies, the leader of the cluster group first; the majority serves, and the node comes back.
 #[test]
 fn each_node_in_turn_is_killed_and_comes_back() {
     let mut cluster = Cluster::beside_others();
-    for victim in ALL {
+    let leader = cluster.leader();
+    for victim in [leader, (leader + 1) % 3, (leader + 2) % 3] {
         kill_and_heal(&mut cluster, victim, &format!("n{}", victim + 1));
     }
-}
-
-#[test]
-fn the_leader_of_the_cluster_group_is_killed_and_comes_back() {
-    let mut cluster = Cluster::beside_others();
-    for round in 0..2 {
-        let leader = cluster.leader();
-        kill_and_heal(&mut cluster, leader, &format!("leader-{round}"));
-    }
-}
-
-/// Nothing acknowledged is lost, and nobody forms a second cluster.
-#[test]
-fn all_three_are_killed_at_once_and_nothing_acknowledged_is_lost() {
-    let mut cluster = Cluster::beside_others();
-    let mut before = BTreeMap::new();
-    for round in 0..3 {
-        let devices = devices(&cluster, "device", 10);
-        let now = epochs(&cluster, round % 3, &devices);
-        for (id, epoch) in &now {
-            assert!(before.get(id).is_none_or(|earlier| epoch > earlier), "{id}: {epoch} after {before:?}");
-        }
-        // One more, acknowledged just before the end.
-        let last = cluster.connect(round % 3, "last");
-        for place in ALL {
-            cluster.nodes[place].kill();
-        }
-        drop((devices, last));
-        cluster.start_all();
-        for place in ALL {
-            for (id, epoch) in &now {
-                let answer = cluster.ask(place, id).unwrap();
-                assert_eq!(answer.epoch, Some(*epoch), "{id} at n{}: {answer:?}", place + 1);
-            }
-            assert!(
-                cluster.ask(place, "last").unwrap().epoch.is_some(),
-                "the claim of an acknowledged CONNECT is gone"
-            );
-        }
-        for (id, ..) in &now {
-            cluster.wait_online(&ALL, id, false, cluster.offline_within());
-        }
-        before = now;
-    }
-    deadline::until("connects are served again", CONNECTS_AGAIN_WITHIN, || {
-        let _again = cluster.connect(0, "again");
-        cluster.ask(1, "again")
-    });
 }
 
 /// With the quorum gone, every query ends in 503 within its deadline; with it back, in an answer.

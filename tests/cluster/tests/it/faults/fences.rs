@@ -1,5 +1,6 @@
 //! Dead and paused nodes: their clients turn offline in time, and a node past its lease says nothing more to anybody.
 
+use crate::common::assert_hears;
 use rollcall_test_cluster::mqtt::{Arrival, Version, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
 use std::time::{Duration, Instant};
@@ -10,34 +11,33 @@ const WELL_PAST_THE_FENCE: Duration = Duration::from_secs(12);
 
 /// One entry per partition takes all clients of a dead node offline.
 #[test]
-fn three_hundred_clients_of_a_dead_node_are_offline_within_the_bound() {
+fn three_hundred_clients_of_a_dead_node_are_offline_within_the_bound_and_a_will_is_published_once() {
     let mut cluster = Cluster::of_three();
     let victim = (cluster.leader() + 1) % 3;
     let survivors = cluster.others(victim);
     let clients: Vec<_> = (0..300).map(|number| cluster.connect(victim, &format!("crowd-{number}"))).collect();
+    let mut watchers: Vec<_> =
+        survivors.iter().map(|place| cluster.connect(*place, &format!("watcher-{place}"))).collect();
+    for watcher in &mut watchers {
+        watcher.subscribe("wills/#").unwrap();
+    }
+    let _doomed =
+        cluster.connect_as(victim, &user_connect(Version::V5, "doomed").will("wills/doomed", "gone", 0, false));
     cluster.nodes[victim].kill();
     let killed = Instant::now();
     for number in 0..clients.len() {
         let left = cluster.offline_within().saturating_sub(killed.elapsed());
         cluster.wait_online(&survivors, &format!("crowd-{number}"), false, left);
     }
-}
-
-/// Survivors publish the will of a dead node's client, once.
-#[test]
-fn the_will_of_a_dead_nodes_client_is_published_once() {
-    let mut cluster = Cluster::of_three();
-    let mut watchers = [cluster.connect(1, "watcher-1"), cluster.connect(2, "watcher-2")];
     for watcher in &mut watchers {
-        watcher.subscribe("wills/#").unwrap();
+        assert_hears(
+            watcher,
+            "wills/doomed",
+            b"gone",
+            (cluster.offline_within() + SOON).saturating_sub(killed.elapsed()),
+        );
     }
-    let mut connect = user_connect(Version::V5, "doomed");
-    connect = connect.will("wills/doomed", "gone", 0, false);
-    let _doomed = cluster.connect_as(0, &connect);
-    cluster.nodes[0].kill();
     for watcher in &mut watchers {
-        let Arrival::Packet(packet) = watcher.next(cluster.offline_within() + SOON) else { panic!("no will") };
-        assert_eq!(packet.publish(Version::V5), Some(("wills/doomed".to_owned(), b"gone".to_vec())));
         assert_eq!(watcher.next(Duration::from_secs(2)), Arrival::Silence, "one will, once");
     }
 }
@@ -94,9 +94,7 @@ fn a_paused_owner_that_wakes_past_its_fence_only_closes() {
 }
 
 /// A takeover does not wait for an old owner that hangs.
-#[test]
-fn a_client_of_a_hanging_node_connects_elsewhere_before_the_fence() {
-    let cluster = Cluster::of_three();
+fn a_client_of_a_hanging_node_connects_elsewhere_before_the_fence(cluster: &Cluster) {
     let owner = (cluster.leader() + 1) % 3;
     let others = cluster.others(owner);
     let _old: Vec<_> = (0..6).map(|number| cluster.connect(owner, &format!("moving-{number}"))).collect();
@@ -113,9 +111,7 @@ fn a_client_of_a_hanging_node_connects_elsewhere_before_the_fence() {
 }
 
 /// The pause ends before the lease does: nothing happened.
-#[test]
-fn a_pause_shorter_than_the_lease_disturbs_nobody() {
-    let cluster = Cluster::of_three();
+fn a_pause_shorter_than_the_lease_disturbs_nobody(cluster: &Cluster) {
     let owner = (cluster.leader() + 1) % 3;
     let mut client = cluster.connect(owner, "patient");
     cluster.nodes[owner].pause();
@@ -130,4 +126,11 @@ fn a_pause_shorter_than_the_lease_disturbs_nobody() {
     cluster.nodes[owner].resume();
     client.ping().unwrap();
     cluster.wait_online(&[0, 1, 2], "patient", true, SOON);
+}
+
+#[test]
+fn a_node_that_stands_still_within_its_lease_holds_nobody_up() {
+    let cluster = Cluster::of_three();
+    a_pause_shorter_than_the_lease_disturbs_nobody(&cluster);
+    a_client_of_a_hanging_node_connects_elsewhere_before_the_fence(&cluster);
 }

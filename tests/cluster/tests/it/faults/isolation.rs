@@ -1,9 +1,10 @@
 //! A node cut off from the other two: it answers 503, never a guess, and closes its clients before they are declared
 //! offline.
 
+use crate::common::has_namespaces;
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::mqtt::{Arrival, Connection};
-use rollcall_test_cluster::{Cluster, Options, deadline, http, tools};
+use rollcall_test_cluster::{Cluster, Options, deadline, http};
 use std::time::{Duration, Instant};
 
 const SOON: Duration = Duration::from_secs(10);
@@ -21,29 +22,11 @@ fn assert_only_503(cluster: &Cluster, place: usize, id: &str, time: Duration) {
     }
 }
 
-/// One node of three with the two others paused has no quorum and says so, in time.
-#[test]
-fn a_node_whose_peers_stand_still_answers_503() {
-    let mut cluster = Cluster::of_three();
-    let alone = cluster.leader();
-    let _device = cluster.connect(alone, "VIN0000001");
-    let others = cluster.others(alone);
-    for place in &others {
-        cluster.nodes[*place].pause();
-    }
-    assert_only_503(&cluster, alone, "VIN0000001", Duration::from_secs(4));
-    for place in &others {
-        cluster.nodes[*place].resume();
-    }
-    cluster.wait_ready();
-}
-
 /// The minority of one, with its clients still attached to it, in network
 /// namespaces.
 #[test]
 fn a_node_cut_off_from_the_others_answers_503_closes_its_clients_and_heals_by_itself() {
-    let scenario = "a node cut off from the others answers 503";
-    if !tools::available(scenario, "root and `ip netns`", tools::namespaces()) {
+    if !has_namespaces("a node cut off from the others answers 503") {
         return;
     }
     let mut cluster = Cluster::in_namespaces(Options::default());
@@ -105,8 +88,7 @@ fn a_node_cut_off_from_the_others_answers_503_closes_its_clients_and_heals_by_it
 /// A client whose claim others have ended is offline once its own node has hung up, not before.
 #[test]
 fn a_client_that_is_kicked_or_displaced_while_its_node_is_cut_off_is_not_called_offline_while_it_is_served() {
-    let scenario = "a client of a node that is cut off is kicked";
-    if !tools::available(scenario, "root and `ip netns`", tools::namespaces()) {
+    if !has_namespaces("a client of a node that is cut off is kicked") {
         return;
     }
     let mut cluster = Cluster::in_namespaces(Options::default());

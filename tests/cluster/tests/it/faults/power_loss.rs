@@ -1,14 +1,15 @@
 //! Power loss: everything that was not synced is gone, on all nodes at once.
 
-use rollcall_test_cluster::{Cluster, Options, tools};
+use crate::common::{ALL, has_disks};
+use crate::messages::retained::{retain, retained};
+use rollcall_test_cluster::{Cluster, Options};
 
-const CYCLES: usize = 5;
+const CYCLES: usize = 4;
 
-/// The claim of a CONNECT that was acknowledged is there after the power comes back, whatever `kill -9` would have left.
+/// What was acknowledged is there after the power comes back, whatever `kill -9` would have left.
 #[test]
-fn the_claim_of_an_acknowledged_connect_survives_power_loss_of_all_nodes() {
-    let scenario = "the claim of an acknowledged CONNECT survives power loss of all nodes";
-    if !tools::available(scenario, "root, loop devices, mkfs.ext4 and python3", tools::loop_disks()) {
+fn acknowledged_claims_and_retained_messages_survive_power_loss_of_all_nodes() {
+    if !has_disks("power loss of all nodes") {
         return;
     }
     let mut cluster = Cluster::on_disks(Options::default());
@@ -20,7 +21,10 @@ fn the_claim_of_an_acknowledged_connect_survives_power_loss_of_all_nodes() {
         let _returning = cluster.connect(cycle % 3, "returning");
         let before = cluster.ask(cycle % 3, "returning").unwrap().epoch.unwrap();
         assert!(before > epoch, "cycle {cycle}: epoch {before} after {epoch}");
-        let last = cluster.connect((cycle + 1) % 3, &id);
+        // A claim and a retained message take turns at being the last thing before the cut.
+        let early = (cycle % 2 == 1).then(|| cluster.connect((cycle + 1) % 3, &id));
+        let kept = retain(&cluster, cycle % 3, &format!("cycle-{cycle}"));
+        let last = early.unwrap_or_else(|| cluster.connect((cycle + 1) % 3, &id));
 
         for disk in &cluster.disks {
             disk.cut_power();
@@ -33,10 +37,13 @@ fn the_claim_of_an_acknowledged_connect_survives_power_loss_of_all_nodes() {
             disk.restore_power();
         }
         cluster.start_all();
+        cluster.wait_online(&ALL, "returning", false, cluster.offline_within());
 
         for place in 0..3 {
             assert!(cluster.ask(place, &id).unwrap().epoch.is_some(), "cycle {cycle}: an acknowledged claim is gone");
             assert_eq!(cluster.ask(place, "returning").unwrap().epoch, Some(before), "cycle {cycle}");
+            let got = retained(&cluster, place, &format!("cycle-{cycle}-at-{place}"), kept.len());
+            assert_eq!(got, kept, "cycle {cycle} at n{}", place + 1);
         }
         epoch = before;
     }

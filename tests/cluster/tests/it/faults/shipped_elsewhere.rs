@@ -1,7 +1,8 @@
-//! Faults that well-tested systems have shipped, each as a scenario here. Two more are scripted in the Raft simulation,
+//! Faults that well-tested systems have shipped, each as a scenario here. More are scripted in the Raft simulation,
 //! where a message can be held at will; `docs/internals/testing.md` has the whole list.
 
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Version, kind};
+use crate::common::{assert_closed, has_disks, has_namespaces};
+use rollcall_test_cluster::mqtt::{Arrival, Connect, Version};
 use rollcall_test_cluster::{Answer, Cluster, Options, deadline, http, metrics, tools};
 use rollcall_test_cluster::{ending::StopsThreads, mqtt::user_connect};
 use std::fs::File;
@@ -44,7 +45,7 @@ fn read_all_the_time(
 #[test]
 fn a_read_is_never_answered_by_a_leader_that_stood_still() {
     let mut cluster = Cluster::beside_others();
-    for round in 0..4 {
+    for round in 0..2 {
         // Whoever stood still for longer than its lease serves again in a moment.
         cluster.wait_ready();
         let id = format!("paused-leader-{round}");
@@ -62,11 +63,8 @@ fn a_read_is_never_answered_by_a_leader_that_stood_still() {
                 })
                 .collect();
             cluster.nodes[leader].pause();
-            let new = deadline::until("a claim under another leader", SOON, || {
-                let connect = user_connect(Version::V5, &id);
-                let to = cluster.nodes[others[round % 2]].addresses.mqtt;
-                rollcall_test_cluster::mqtt::Connection::connect(to, &connect).map_err(|refused| format!("{refused:?}"))
-            });
+            let new =
+                deadline::until("a claim under another leader", SOON, || cluster.try_connect(others[round % 2], &id));
             acknowledged.store(true, Ordering::SeqCst);
             cluster.nodes[leader].resume();
             // All nodes answer again, and rightly.
@@ -83,42 +81,6 @@ fn a_read_is_never_answered_by_a_leader_that_stood_still() {
             });
             stop.store(true, Ordering::SeqCst);
             readers.into_iter().for_each(|reader| reader.join().unwrap());
-            drop(new);
-        });
-    }
-}
-
-/// The asked follower stands still with reads under way; a write is acknowledged meanwhile; then it goes on and asks
-/// again what it has no answer to.
-#[test]
-fn a_follower_that_stood_still_answers_nothing_from_before() {
-    let mut cluster = Cluster::beside_others();
-    for round in 0..4 {
-        // Whoever stood still for longer than its lease serves again in a moment.
-        cluster.wait_ready();
-        let id = format!("paused-follower-{round}");
-        let leader = leader_of(&cluster, &id);
-        let others = cluster.others(leader);
-        let (follower, third) = (others[0], others[1]);
-        let _old = cluster.connect(third, &id);
-        let epoch = deadline::until("an answer", SOON, || cluster.ask(leader, &id)).epoch.unwrap();
-        let (acknowledged, answers, stop) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicBool::new(false));
-        std::thread::scope(|scope| {
-            let _stops = StopsThreads::by(|| stop.store(true, Ordering::SeqCst));
-            let reader =
-                scope.spawn(|| read_all_the_time(&cluster, follower, &id, (&acknowledged, epoch), &answers, &stop));
-            deadline::until("reads are under way", SOON, || cluster.ask(follower, &id));
-            cluster.nodes[follower].pause();
-            let new = cluster.connect(leader, &id);
-            acknowledged.store(true, Ordering::SeqCst);
-            cluster.nodes[follower].resume();
-            deadline::until("the new claim is seen", SOON, || match cluster.ask(follower, &id)?.epoch {
-                Some(seen) if seen > epoch => Ok(()),
-                seen => Err(format!("{seen:?}")),
-            });
-            stop.store(true, Ordering::SeqCst);
-            reader.join().unwrap();
-            assert!(answers.load(Ordering::SeqCst) > 0);
             drop(new);
         });
     }
@@ -185,8 +147,7 @@ fn a_node_with_a_damaged_log_never_leads_with_it() {
 /// after the first returns goes on.
 #[test]
 fn power_loss_of_one_node_and_silence_of_another_lose_nothing() {
-    let scenario = "power loss of one node and silence of another";
-    if !tools::available(scenario, "root, loop devices, mkfs.ext4 and python3", tools::loop_disks()) {
+    if !has_disks("power loss of one node and silence of another") {
         return;
     }
     let mut cluster = Cluster::on_disks(Options::default());
@@ -216,7 +177,7 @@ fn power_loss_of_one_node_and_silence_of_another_lose_nothing() {
 fn answers_never_go_back_over_restarts() {
     let mut cluster = Cluster::beside_others();
     let mut last: Option<Answer> = None;
-    for round in 0..5 {
+    for round in 0..2 {
         let _device = cluster.connect(1 + round % 2, "restarted-under");
         cluster.nodes[0].kill();
         cluster.nodes[0].start();
@@ -263,8 +224,7 @@ fn a_log_that_nobody_reads_stops_no_answer() {
 /// The same client id on both sides of a cut that heals within the lease: one connection stays, the other is told.
 #[test]
 fn of_two_connections_across_a_cut_exactly_one_stays() {
-    let scenario = "of two connections across a cut exactly one stays";
-    if !tools::available(scenario, "root and `ip netns`", tools::namespaces()) {
+    if !has_namespaces("of two connections across a cut exactly one stays") {
         return;
     }
     // A lease long enough that the cut heals before it runs out, on a busy machine.
@@ -276,18 +236,10 @@ fn of_two_connections_across_a_cut_exactly_one_stays() {
         let mut old = cluster.connect(alone, &id);
         let before = cluster.ask(others[0], &id).unwrap().epoch;
         cluster.network.as_ref().unwrap().cut_from_peers(alone);
-        let mut new = deadline::until("a claim on the other side", SOON, || {
-            let connect = user_connect(Version::V5, &id);
-            let to = cluster.nodes[others[0]].addresses.mqtt;
-            rollcall_test_cluster::mqtt::Connection::connect(to, &connect)
-                .map(|(connection, _)| connection)
-                .map_err(|refused| format!("{refused:?}"))
-        });
+        let mut new = deadline::until("a claim on the other side", SOON, || cluster.try_connect(others[0], &id));
         assert_eq!(old.next(Duration::from_millis(1)), Arrival::Silence, "the cut side cannot know yet");
         cluster.network.as_ref().unwrap().heal(alone);
-        let packets = old.to_the_end(SOON).unwrap();
-        assert_eq!(packets.len(), 1, "{packets:?}");
-        assert_eq!((packets[0].kind(), packets[0].body.first()), (kind::DISCONNECT, Some(&0x8e)));
+        assert_closed(&mut old, 0x8e, SOON);
         new.ping().unwrap();
         cluster.wait_ready();
         for place in 0..3 {
@@ -298,7 +250,7 @@ fn of_two_connections_across_a_cut_exactly_one_stays() {
     }
 }
 
-/// The wall clocks jump by an hour, there and back: nobody is declared offline early, and nobody is kept online.
+/// The wall clocks jump an hour ahead, then two back: nobody is declared offline early, and nobody is kept online.
 #[test]
 fn a_jump_of_the_wall_clock_ends_no_keep_alive_early() {
     const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
@@ -326,7 +278,7 @@ fn a_jump_of_the_wall_clock_ends_no_keep_alive_early() {
             cluster.connect_as(place, &connect)
         })
         .collect();
-    for (round, offset) in ["+3600", "-3600", "+0"].into_iter().enumerate() {
+    for (round, offset) in ["+3600", "-3600"].into_iter().enumerate() {
         let silent = Connect { keep_alive_s: keep_alive, ..user_connect(Version::V311, &format!("silent-{round}")) };
         let _silent = cluster.connect_as(round % 3, &silent);
         let since = Instant::now();

@@ -1,7 +1,8 @@
 //! Messages of clients that others wrote: QoS 1 and 2, retained messages and wills, with the publisher on one node, the
 //! subscriber on the second and the client that dies on the third. All tell what arrived in the same words.
 
-use crate::interop::{Client, KEEP_ALIVE_S, SOON, mosquitto};
+use crate::common::ALL;
+use crate::interop::{KEEP_ALIVE_S, SOON, mosquitto, output_of, start};
 use rollcall_test_cluster::config::USER;
 use rollcall_test_cluster::{Cluster, tools};
 use std::collections::BTreeMap;
@@ -9,7 +10,6 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-const ALL: [usize; 3] = [0, 1, 2];
 const PUBLISHER: usize = 0;
 const SUBSCRIBER: usize = 1;
 const DOOMED: usize = 2;
@@ -38,13 +38,11 @@ fn assert_heard(id: &str, lines: &str) {
     assert_eq!(heard, expected, "{id}");
 }
 
-#[test]
-fn messages_of_mosquitto_clients_keep_their_qos_retained_ones_and_wills_included() {
+fn messages_of_mosquitto_clients_keep_their_qos_retained_ones_and_wills_included(cluster: &Cluster) {
     let scenario = "messages of mosquitto_pub and mosquitto_sub";
     if !tools::available(scenario, "the package mosquitto-clients", tools::program("mosquitto_sub")) {
         return;
     }
-    let cluster = Cluster::beside_others();
     let at = |place: usize| cluster.nodes[place].addresses.mqtt;
     for version in ["mqttv31", "mqttv311", "mqttv5"] {
         let id = format!("mosquitto-{version}");
@@ -59,7 +57,7 @@ fn messages_of_mosquitto_clients_keep_their_qos_retained_ones_and_wills_included
         let (filter, count) = (format!("{id}/#"), ARRIVALS.to_string());
         let listen = ["-q", "2", "-t", &filter, "-C", &count, "-W", "30", "-F", "%t %q %r %p"];
         let mut listening =
-            Client::start(&mut mosquitto("mosquitto_sub", at(SUBSCRIBER), version, &format!("{id}-sub"), &listen));
+            start(&mut mosquitto("mosquitto_sub", at(SUBSCRIBER), version, &format!("{id}-sub"), &listen));
         let mut output = BufReader::new(listening.0.stdout.take().unwrap());
         // The retained message comes after SUBACK.
         let mut lines = String::new();
@@ -71,9 +69,9 @@ fn messages_of_mosquitto_clients_keep_their_qos_retained_ones_and_wills_included
         }
         let (doomed_id, will) = (format!("{id}-doomed"), format!("{id}/will"));
         let dies = ["-t", "x", "--will-topic", &will, "--will-payload", "gone", "--will-qos", "2"];
-        let mut doomed = Client::start(&mut mosquitto("mosquitto_sub", at(DOOMED), version, &doomed_id, &dies));
+        let doomed = start(&mut mosquitto("mosquitto_sub", at(DOOMED), version, &doomed_id, &dies));
         cluster.wait_online(&ALL, &doomed_id, true, SOON);
-        doomed.kill();
+        drop(doomed);
         output.read_to_string(&mut lines).unwrap();
         assert_heard(&id, &lines);
     }
@@ -85,8 +83,8 @@ fn assert_heard_by(mut command: Command, cluster: &Cluster, id: &str, version: &
         let to = cluster.nodes[place].addresses.mqtt;
         command.arg(to.ip().to_string()).arg(to.port().to_string());
     }
-    let client = Client::start(command.args([id, version, USER.0, USER.1, &ARRIVALS.to_string()]));
-    assert_heard(id, &client.output());
+    let lines = output_of(command.args([id, version, USER.0, USER.1, &ARRIVALS.to_string()]));
+    assert_heard(id, &lines);
 }
 
 const PAHO: &str = "
@@ -131,18 +129,16 @@ publisher.disconnect()
 subscriber.disconnect()
 ";
 
-#[test]
-fn messages_of_paho_for_python_keep_their_qos_retained_ones_and_wills_included() {
+fn messages_of_paho_for_python_keep_their_qos_retained_ones_and_wills_included(cluster: &Cluster) {
     let python = tools::python_with_paho();
     let need = "Python with paho-mqtt, in target/interop-venv or installed";
     if !tools::available("messages of paho for Python", need, python.is_some()) {
         return;
     }
-    let cluster = Cluster::beside_others();
     for version in ["3", "5"] {
         let mut command = Command::new(python.as_ref().unwrap());
         command.args(["-c", PAHO]);
-        assert_heard_by(command, &cluster, &format!("paho-{version}"), version);
+        assert_heard_by(command, cluster, &format!("paho-{version}"), version);
     }
 }
 
@@ -184,18 +180,16 @@ async function main () {
 main().catch(error => { console.error(error); process.exit(1) })
 ";
 
-#[test]
-fn messages_of_mqtt_js_keep_their_qos_retained_ones_and_wills_included() {
+fn messages_of_mqtt_js_keep_their_qos_retained_ones_and_wills_included(cluster: &Cluster) {
     let modules = tools::mqtt_js();
     let need = "Node.js, and MQTT.js in target/interop-node";
     if !tools::available("messages of MQTT.js", need, modules.is_some()) {
         return;
     }
-    let cluster = Cluster::beside_others();
     for version in ["3", "5"] {
         let mut command = Command::new("node");
         command.args(["-e", MQTT_JS]).arg(modules.as_ref().unwrap());
-        assert_heard_by(command, &cluster, &format!("mqttjs-{version}"), version);
+        assert_heard_by(command, cluster, &format!("mqttjs-{version}"), version);
     }
 }
 
@@ -254,20 +248,18 @@ macro_rules! rumqttc_hears {
     }};
 }
 
-#[test]
-fn messages_of_rumqttc_keep_their_qos_retained_ones_and_wills_included() {
-    let cluster = Cluster::beside_others();
+fn messages_of_rumqttc_keep_their_qos_retained_ones_and_wills_included(cluster: &Cluster) {
     {
         let will = rumqttc::LastWill::new("rumqttc-3/will", "gone", rumqttc::QoS::ExactlyOnce, false);
         let topic = |publish: &rumqttc::Publish| publish.topic.clone();
-        rumqttc_hears!(&cluster, "rumqttc-3", rumqttc, rumqttc::Packet, rumqttc::QoS, will, topic);
+        rumqttc_hears!(cluster, "rumqttc-3", rumqttc, rumqttc::Packet, rumqttc::QoS, will, topic);
     }
     {
         use rumqttc::v5::mqttbytes::{QoS, v5};
         let will = v5::LastWill::new("rumqttc-5/will", "gone", QoS::ExactlyOnce, false, None);
         let topic = |publish: &v5::Publish| String::from_utf8_lossy(&publish.topic).into_owned();
         rumqttc_hears!(
-            &cluster,
+            cluster,
             "rumqttc-5",
             ::rumqttc::v5,
             ::rumqttc::v5::mqttbytes::v5::Packet,
@@ -276,4 +268,13 @@ fn messages_of_rumqttc_keep_their_qos_retained_ones_and_wills_included() {
             topic
         );
     }
+}
+
+#[test]
+fn clients_that_others_wrote_exchange_messages_across_nodes() {
+    let cluster = Cluster::beside_others();
+    messages_of_mosquitto_clients_keep_their_qos_retained_ones_and_wills_included(&cluster);
+    messages_of_paho_for_python_keep_their_qos_retained_ones_and_wills_included(&cluster);
+    messages_of_mqtt_js_keep_their_qos_retained_ones_and_wills_included(&cluster);
+    messages_of_rumqttc_keep_their_qos_retained_ones_and_wills_included(&cluster);
 }

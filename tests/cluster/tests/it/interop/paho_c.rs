@@ -1,7 +1,7 @@
 //! Messages of the Paho library for C, which sits in many devices and gateways: a small program on it,
 //! `clients/paho_c.c`, subscribes and publishes at each QoS, retains one message and dies with a will, on three nodes.
 
-use crate::interop::Client;
+use crate::interop::output_of;
 use rollcall_test_cluster::config::USER;
 use rollcall_test_cluster::{Cluster, tools};
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ fn messages_of_paho_for_c_keep_their_qos_retained_ones_and_wills_included() {
             let to = cluster.nodes[place].addresses.mqtt;
             command.arg(to.ip().to_string()).arg(to.port().to_string());
         }
-        let client = Client::start(command.args([&id, version, USER.0, USER.1, &NUMBERS.to_string()]));
-        assert_eq!(heard(&client.output()), expected(&id), "{id}");
+        let lines = output_of(command.args([&id, version, USER.0, USER.1, &NUMBERS.to_string()]));
+        assert_eq!(heard(&lines), expected(&id), "{id}");
     }
 }

@@ -1,5 +1,6 @@
 //! One topic, many subscribers over three nodes: every one gets each message once, in order.
 
+use crate::common::next_message;
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind, user_connect};
 use rollcall_test_cluster::{Cluster, Options};
 use std::time::{Duration, Instant};
@@ -31,13 +32,7 @@ fn subscribed(cluster: &Cluster, number: usize) -> Subscriber {
 fn assert_hears_each_once(subscriber: &mut Subscriber) {
     let (connection, qos) = subscriber;
     for number in 0..MESSAGES {
-        let delivered = loop {
-            let Arrival::Packet(packet) = connection.next(ARRIVES_WITHIN) else { panic!("{number} did not come") };
-            connection.answer(&packet).unwrap();
-            if let Some(delivered) = packet.delivered(connection.version()) {
-                break delivered;
-            }
-        };
+        let delivered = next_message(connection, ARRIVES_WITHIN);
         assert_eq!(String::from_utf8_lossy(&delivered.payload), number.to_string());
         assert_eq!((delivered.qos, delivered.dup, delivered.retain), ((*qos).min(1), false, false));
     }

@@ -1,10 +1,11 @@
 //! Sessions that move with their clients from node to node.
 
+use crate::common::{account_connect, call, next_message, next_text};
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::ending::StopsThreads;
-use rollcall_test_cluster::http::{basic, request};
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Packet, Refused, Version, kind};
+use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Refused, Version, kind};
 use rollcall_test_cluster::{Cluster, mqtt::user_connect};
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,8 +20,7 @@ fn travel(cluster: &Cluster, place: usize) -> (Connection, bool) {
 
 /// The same as one who may subscribe to events.
 fn travel_as_operator(cluster: &Cluster, place: usize) -> (Connection, bool) {
-    let username = Some(OPERATOR.0.into());
-    travel_as(cluster, place, Connect { username, ..user_connect(Version::V311, CLIENT) }.password(OPERATOR.1))
+    travel_as(cluster, place, account_connect(OPERATOR, Version::V311, CLIENT))
 }
 
 fn travel_as(cluster: &Cluster, place: usize, connect: Connect) -> (Connection, bool) {
@@ -29,45 +29,11 @@ fn travel_as(cluster: &Cluster, place: usize, connect: Connect) -> (Connection, 
     (connection, connack.session_present)
 }
 
-/// Subscribes to `t` at QoS 1.
-fn subscribe(connection: &mut Connection) {
-    subscribe_to(connection, "t");
-}
-
-/// Subscribes at QoS 1. Messages that come before the SUBACK, as they may, are acknowledged.
-fn subscribe_to(connection: &mut Connection, filter: &str) {
-    let bytes = u8::try_from(filter.len()).unwrap();
-    let head = [0x82, bytes + 5, 0, 1, 0, bytes];
-    connection.send(&[&head, filter.as_bytes(), &[1]].concat()).unwrap();
-    let suback = loop {
-        match connection.next(WITHIN) {
-            Arrival::Packet(packet) if packet.kind() == kind::PUBLISH => acknowledged(connection, &packet),
-            Arrival::Packet(packet) => break packet,
-            other => panic!("no SUBACK but {other:?}"),
-        };
-    };
-    assert_eq!((suback.kind(), suback.body), (kind::SUBACK, vec![0, 1, 1]));
-}
-
 /// The number in the next message, which is acknowledged.
 fn take(connection: &mut Connection) -> u32 {
-    take_text(connection).parse().unwrap()
-}
-
-/// The next message, which is acknowledged.
-fn take_text(connection: &mut Connection) -> String {
-    let packet = match connection.next(WITHIN) {
-        Arrival::Packet(packet) if packet.kind() == kind::PUBLISH => packet,
-        other => panic!("no message but {other:?}"),
-    };
-    acknowledged(connection, &packet)
-}
-
-/// What a message at QoS 1 says.
-fn acknowledged(connection: &mut Connection, packet: &Packet) -> String {
-    let (id, payload) = packet.body[2 + usize::from(packet.body[1])..].split_at(2);
-    connection.send(&[&[0x40, 2], id].concat()).unwrap();
-    String::from_utf8(payload.to_vec()).unwrap()
+    let message = next_message(connection, WITHIN);
+    assert_eq!(message.qos, 1, "{message:?}");
+    String::from_utf8(message.payload).unwrap().parse().unwrap()
 }
 
 /// Whom an event is about.
@@ -88,7 +54,7 @@ fn a_session_moves_with_its_client_from_node_to_node() {
     let mut publisher = cluster.connect(2, "publisher");
     let (mut device, present) = travel(&cluster, 0);
     assert!(!present);
-    subscribe(&mut device);
+    device.subscribe_at("t", 1).unwrap();
     for (leg, place) in [1, 2, 0].into_iter().enumerate() {
         drop(device);
         cluster.wait_online(&[0, 1, 2], CLIENT, false, cluster.offline_within());
@@ -108,7 +74,7 @@ fn a_session_moves_with_its_client_from_node_to_node() {
 fn a_client_that_moves_while_messages_come_misses_none_that_was_acknowledged() {
     let cluster = Cluster::beside_others();
     let (mut device, _) = travel(&cluster, 0);
-    subscribe(&mut device);
+    device.subscribe_at("t", 1).unwrap();
     let arrived = AtomicBool::new(false);
     let (got, published) = std::thread::scope(|scope| {
         let _stops = StopsThreads::by(|| arrived.store(true, Ordering::SeqCst));
@@ -149,7 +115,7 @@ fn a_client_that_moves_while_messages_come_misses_none_that_was_acknowledged() {
 fn a_subscriber_of_events_that_moves_while_clients_come_misses_none() {
     let cluster = Cluster::beside_others();
     let (mut watcher, _) = travel_as_operator(&cluster, 0);
-    subscribe_to(&mut watcher, "$events/client_connected");
+    watcher.subscribe_at("$events/client_connected", 1).unwrap();
     let arrived = AtomicBool::new(false);
     let visitor = |number: usize| format!("visitor-{number}");
     std::thread::scope(|scope| {
@@ -163,14 +129,14 @@ fn a_subscriber_of_events_that_moves_while_clients_come_misses_none() {
             count
         });
         let mut seen = BTreeSet::new();
-        seen.insert(client_of(&take_text(&mut watcher)));
+        seen.insert(client_of(&next_text(&mut watcher, WITHIN)));
         for place in [1, 2, 0, 2, 1, 0] {
             let (there, present) = travel_as_operator(&cluster, place);
             assert!(present, "the session is at n{}", place + 1);
             watcher = there;
             let enough = seen.len() + 20;
             while seen.len() < enough {
-                seen.insert(client_of(&take_text(&mut watcher)));
+                seen.insert(client_of(&next_text(&mut watcher, WITHIN)));
             }
         }
         arrived.store(true, Ordering::SeqCst);
@@ -182,7 +148,8 @@ fn a_subscriber_of_events_that_moves_while_clients_come_misses_none() {
         while !missing(&seen).is_empty() {
             match watcher.next(WITHIN) {
                 Arrival::Packet(packet) if packet.kind() == kind::PUBLISH => {
-                    seen.insert(client_of(&acknowledged(&mut watcher, &packet)));
+                    watcher.answer(&packet).unwrap();
+                    seen.insert(client_of(&String::from_utf8_lossy(&packet.body)));
                 }
                 other => panic!("{other:?}, and of {came} visitors nothing is known of {:?}", missing(&seen)),
             }
@@ -196,13 +163,12 @@ fn another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere() {
     let cluster = Cluster::beside_others();
     let mut publisher = cluster.connect(2, "publisher");
     let (mut device, _) = travel(&cluster, 0);
-    subscribe(&mut device);
+    device.subscribe_at("t", 1).unwrap();
     drop(device);
     cluster.wait_online(&[0, 1, 2], CLIENT, false, cluster.offline_within());
     publish(&mut publisher, 0..3);
     let intrude = |place: usize, clean| {
-        let username = Some(OPERATOR.0.into());
-        let connect = Connect { clean, username, ..user_connect(Version::V311, CLIENT).password(OPERATOR.1) };
+        let connect = Connect { clean, ..account_connect(OPERATOR, Version::V311, CLIENT) };
         Connection::connect(cluster.nodes[place].addresses.mqtt, &connect)
     };
     for (place, clean) in [(1, true), (2, false), (0, true)] {
@@ -216,10 +182,7 @@ fn another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere() {
     cluster.wait_online(&[0, 1, 2], CLIENT, false, cluster.offline_within());
 
     // Who is to have the client id gets it from an operator.
-    let target = format!("/api/v1/clients/{CLIENT}?delete_session=true");
-    let authorization = basic(OPERATOR.0, OPERATOR.1);
-    let ended =
-        request(cluster.nodes[0].addresses.admin, "DELETE", &target, &[("Authorization", &authorization)]).unwrap();
+    let ended = call(&cluster, (0, OPERATOR), "DELETE", &format!("clients/{CLIENT}?delete_session=true"), &Value::Null);
     assert_eq!(ended.status, 204, "{ended:?}");
     let (_, connack) = intrude(2, true).unwrap();
     assert!(!connack.session_present);

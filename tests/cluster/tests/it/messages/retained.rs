@@ -1,7 +1,7 @@
 //! Retained messages: what was acknowledged is there, whatever happens to the nodes.
 
+use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::mqtt::{Arrival, Version};
-use rollcall_test_cluster::{Cluster, Options, tools};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const WITHIN: Duration = Duration::from_secs(15);
 const QUIET: Duration = Duration::from_millis(500);
 
 /// Publishes through a node until everything is acknowledged, and gives what must be retained then.
-fn retain(cluster: &Cluster, place: usize, round: &str) -> BTreeMap<String, Vec<u8>> {
+pub(crate) fn retain(cluster: &Cluster, place: usize, round: &str) -> BTreeMap<String, Vec<u8>> {
     let mut publisher = cluster.connect(place, &format!("publisher-{round}"));
     let mut kept = BTreeMap::new();
     for number in 0..TOPICS {
@@ -28,7 +28,7 @@ fn retain(cluster: &Cluster, place: usize, round: &str) -> BTreeMap<String, Vec<
 }
 
 /// What a new subscriber at a node gets. More than expected is waited for, too.
-fn retained(cluster: &Cluster, place: usize, id: &str, expected: usize) -> BTreeMap<String, Vec<u8>> {
+pub(crate) fn retained(cluster: &Cluster, place: usize, id: &str, expected: usize) -> BTreeMap<String, Vec<u8>> {
     let mut subscriber = cluster.connect(place, id);
     subscriber.subscribe("plant/+/state").unwrap();
     let mut got = BTreeMap::new();
@@ -66,30 +66,4 @@ fn an_acknowledged_retained_message_survives_kill_9_of_any_node() {
         assert!(ACCEPTED.contains(&code), "{code:#x}");
     }
     assert_eq!(retained(&cluster, 1, "after-clearing", 0), BTreeMap::new());
-}
-
-#[test]
-fn an_acknowledged_retained_message_survives_power_loss_of_all_nodes() {
-    let scenario = "an acknowledged retained message survives power loss of all nodes";
-    if !tools::available(scenario, "root, loop devices, mkfs.ext4 and python3", tools::loop_disks()) {
-        return;
-    }
-    let mut cluster = Cluster::on_disks(Options::default());
-    for cycle in 0..3 {
-        let kept = retain(&cluster, cycle, &format!("cycle-{cycle}"));
-        for disk in &cluster.disks {
-            disk.cut_power();
-        }
-        for node in &mut cluster.nodes {
-            node.kill();
-        }
-        for disk in &cluster.disks {
-            disk.restore_power();
-        }
-        cluster.start_all();
-        for place in 0..3 {
-            let got = retained(&cluster, place, &format!("cycle-{cycle}-at-{place}"), TOPICS);
-            assert_eq!(got, kept, "cycle {cycle} at n{}", place + 1);
-        }
-    }
 }

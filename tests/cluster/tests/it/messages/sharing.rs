@@ -1,7 +1,8 @@
 //! Which node gets which message: those whose subscribers want it, from the SUBACK on.
 
+use crate::common::{next_text, total};
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
-use rollcall_test_cluster::{Cluster, Options, deadline, metrics};
+use rollcall_test_cluster::{Cluster, Options, deadline};
 use rollcall_test_cluster::{ending::StopsThreads, mqtt::user_connect};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,30 +22,12 @@ const QUIET: Duration = Duration::from_millis(500);
 /// A publisher stands still for so long at most: a lease, its margins, a fence and an election.
 const STANDS_STILL_AT_MOST: Duration = Duration::from_secs(30);
 
-/// The payload of the next message.
-fn take(connection: &mut Connection) -> String {
-    loop {
-        match connection.next(WITHIN) {
-            Arrival::Packet(packet) => {
-                connection.answer(&packet).unwrap();
-                if let Some(message) = packet.delivered(connection.version()) {
-                    return String::from_utf8(message.payload).unwrap();
-                }
-            }
-            other => panic!("no message but {other:?}"),
-        }
-    }
-}
-
 /// Messages that a node was handed by the others.
 fn received(cluster: &Cluster, place: usize) -> f64 {
-    let samples = metrics::samples(cluster.nodes[place].addresses.admin, "rollcall_peer_messages_received_total");
-    samples.unwrap().iter().map(|sample| sample.value).sum()
+    total(cluster, place, "rollcall_peer_messages_received_total", "")
 }
 
-#[test]
-fn whatever_is_published_after_the_suback_arrives_from_any_node() {
-    let cluster = Cluster::beside_others();
+fn whatever_is_published_after_the_suback_arrives_from_any_node(cluster: &Cluster) {
     let mut subscriber = cluster.connect(0, "subscriber");
     let mut publishers = [1, 2].map(|place| cluster.connect(place, &format!("publisher-{place}")));
     for round in 0..ROUNDS {
@@ -55,14 +38,12 @@ fn whatever_is_published_after_the_suback_arrives_from_any_node() {
         publishers.rotate_left(1);
         for publisher in &mut publishers {
             assert_eq!(publisher.publish_acknowledged(&topic, topic.as_bytes(), false), Ok(0));
-            assert_eq!(take(&mut subscriber), topic, "round {round}");
+            assert_eq!(next_text(&mut subscriber, WITHIN), topic, "round {round}");
         }
     }
 }
 
-#[test]
-fn what_nobody_wants_there_does_not_cross() {
-    let cluster = Cluster::beside_others();
+fn what_nobody_wants_there_does_not_cross(cluster: &Cluster) {
     let mut here = cluster.connect(0, "here");
     let mut there = cluster.connect(1, "there");
     let mut publisher = cluster.connect(0, "publisher");
@@ -70,12 +51,12 @@ fn what_nobody_wants_there_does_not_cross() {
     assert_eq!(there.subscribe_at("a/+/wanted", 1), Ok(Vec::new()));
     // Until the other nodes have told theirs, they get everything.
     deadline::until("nothing crosses", WITHIN, || {
-        let before = [received(&cluster, 1), received(&cluster, 2)];
+        let before = [received(cluster, 1), received(cluster, 2)];
         assert_eq!(publisher.publish_acknowledged("a/b/first", b"", true), Ok(0));
-        let after = [received(&cluster, 1), received(&cluster, 2)];
+        let after = [received(cluster, 1), received(cluster, 2)];
         if before == after { Ok(()) } else { Err(format!("{before:?}, then {after:?}")) }
     });
-    let before = [received(&cluster, 1), received(&cluster, 2)];
+    let before = [received(cluster, 1), received(cluster, 2)];
     for number in 0..20 {
         for topic in ["a/b/unwanted", "a/b/wanted", "x"] {
             let payload = format!("{topic} {number}");
@@ -83,10 +64,10 @@ fn what_nobody_wants_there_does_not_cross() {
             assert_eq!(publisher.publish_acknowledged(topic, payload.as_bytes(), number % 2 == 0), Ok(code));
         }
     }
-    let after = [received(&cluster, 1), received(&cluster, 2)];
+    let after = [received(cluster, 1), received(cluster, 2)];
     assert_eq!([after[0] - before[0], after[1] - before[1]], [20.0, 0.0]);
     for number in 0..20 {
-        assert_eq!(take(&mut there), format!("a/b/wanted {number}"));
+        assert_eq!(next_text(&mut there, WITHIN), format!("a/b/wanted {number}"));
     }
 }
 
@@ -150,10 +131,8 @@ fn published(places: &[usize], numbers: std::ops::Range<usize>) -> Vec<String> {
     all
 }
 
-#[test]
-fn a_group_over_all_nodes_gets_each_message_once_in_the_cluster() {
-    let cluster = Cluster::beside_others();
-    let mut members = [0, 1, 2].map(|place| member(&cluster, place));
+fn a_group_over_all_nodes_gets_each_message_once_in_the_cluster(cluster: &Cluster) {
+    let mut members = [0, 1, 2].map(|place| member(cluster, place));
     let mut plain = cluster.connect(1, "plain");
     assert_eq!(plain.subscribe_at("jobs/+", 1), Ok(Vec::new()));
     let over = AtomicBool::new(false);
@@ -231,7 +210,7 @@ fn what_a_member_leaves_goes_to_members_on_other_nodes() {
     gone.disconnect().ok();
     let mut heard = Vec::new();
     while heard.len() < 20 {
-        heard.push(take(&mut stays));
+        heard.push(next_text(&mut stays, WITHIN));
     }
     assert_eq!(sorted(&[heard]), published(&[2], 0..20));
     assert_eq!(stays.next(QUIET), Arrival::Silence);
@@ -311,4 +290,12 @@ fn by_chance_every_member_gets_some_of_the_messages() {
     let all: Vec<usize> = (0..4).map(|member| given.iter().map(|counts| counts[member]).sum()).collect();
     assert!(all.iter().all(|count| (60..=180).contains(count)), "{all:?}");
     assert!(given.iter().any(|counts| counts[..] != [10; 4]), "as good as impossible");
+}
+
+#[test]
+fn messages_go_to_the_nodes_that_want_them() {
+    let cluster = Cluster::beside_others();
+    what_nobody_wants_there_does_not_cross(&cluster);
+    whatever_is_published_after_the_suback_arrives_from_any_node(&cluster);
+    a_group_over_all_nodes_gets_each_message_once_in_the_cluster(&cluster);
 }

@@ -1,8 +1,9 @@
 //! A consumer that reads more slowly than a client on another node publishes: the publisher is slowed down, and nothing
 //! is lost.
 
+use crate::common::total;
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind, user_connect};
-use rollcall_test_cluster::{Cluster, Options, metrics};
+use rollcall_test_cluster::{Cluster, Options};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -58,11 +59,6 @@ fn consume(connection: &mut Connection) -> Vec<u16> {
         }
     }
     heard
-}
-
-fn total(cluster: &Cluster, place: usize, name: &str, label: &str) -> f64 {
-    let samples = metrics::samples(cluster.nodes[place].addresses.admin, name).unwrap();
-    samples.iter().filter(|sample| sample.labels.contains(label)).map(|sample| sample.value).sum()
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! A backup that is taken while the cluster serves, all of that cluster lost, and a new one that goes on from it.
 
+use crate::common::{ALL, account_connect, assert_hears, call, cli, outcome};
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::http::{self, basic};
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
-use rollcall_test_cluster::{Cluster, Options, binary, deadline};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Version};
+use rollcall_test_cluster::{Cluster, Options, deadline};
 use rollcall_test_cluster::{
     config::{ADMIN, OPERATOR, USER},
     mqtt::user_connect,
@@ -12,11 +13,9 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-const ALL: [usize; 3] = [0, 1, 2];
 const CLIENTS: usize = 30;
 const SOON: Duration = Duration::from_secs(10);
 /// What the wills of those who were connected wait for after a restore, and some room.
@@ -27,21 +26,11 @@ const MADE_LATER: (&str, &str) = ("later0", "secret7");
 
 /// Exit code and all that a verb said.
 fn rollcall(cluster: &Cluster, place: usize, account: (&str, &str), arguments: &[&str]) -> (Option<i32>, String) {
-    let output = Command::new(binary::rollcall())
-        .args(arguments)
-        .env("ROLLCALL_ADMIN_URL", format!("http://{}", cluster.nodes[place].addresses.admin))
-        .env("ROLLCALL_USER", account.0)
-        .env("ROLLCALL_PASSWORD", account.1)
-        .output()
-        .unwrap();
-    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    outcome(cli(cluster, (place, account), arguments).output())
 }
 
 fn put(cluster: &Cluster, path: &str, body: &serde_json::Value) {
-    let authorization = basic(ADMIN.0, ADMIN.1);
-    let headers = [("Authorization", authorization.as_str())];
-    let to = cluster.nodes[0].addresses.admin;
-    let answer = http::send_json(to, "PUT", &format!("/api/v1/{path}"), &headers, &body.to_string()).unwrap();
+    let answer = call(cluster, (0, ADMIN), "PUT", path, body);
     assert!([200, 201, 204].contains(&answer.status), "{path}: {} {}", answer.status, answer.text());
 }
 
@@ -49,10 +38,6 @@ fn send(cluster: &Cluster, place: usize, file: &[u8]) -> http::Response {
     let authorization = basic(ADMIN.0, ADMIN.1);
     http::post(cluster.nodes[place].addresses.admin, "/api/v1/backup", &[("Authorization", &authorization)], file)
         .unwrap()
-}
-
-fn as_account(id: &str, account: (&str, &str)) -> Connect {
-    Connect { username: Some(account.0.into()), ..user_connect(Version::V5, id).password(account.1) }
 }
 
 /// Retained messages below `kept/`, as a new subscriber gets them.
@@ -191,9 +176,9 @@ fn a_new_cluster_goes_on_from_a_backup_that_was_taken_under_load() {
     }
     // Accounts, policies and rules are those of the backup.
     let mqtt = cluster.nodes[1].addresses.mqtt;
-    let (mut later, _) = Connection::connect(mqtt, &as_account("later", MADE_LATER)).unwrap();
+    let (mut later, _) = Connection::connect(mqtt, &account_connect(MADE_LATER, Version::V5, "later")).unwrap();
     assert_eq!(later.publish_acknowledged("closed/x", b"", false).unwrap(), 0x87);
-    assert!(Connection::connect(mqtt, &as_account("blocked", USER)).is_err());
+    assert!(Connection::connect(mqtt, &account_connect(USER, Version::V5, "blocked")).is_err());
     // Epochs go on above all that were told, and status answers follow.
     for (id, before) in &epochs {
         let mut client = cluster.connect(2, id);
@@ -202,10 +187,7 @@ fn a_new_cluster_goes_on_from_a_backup_that_was_taken_under_load() {
         client.ping().unwrap();
     }
     // Whoever was connected with a will had it told, once.
-    match wills.next(WILLS_WITHIN) {
-        Arrival::Packet(packet) => assert_eq!(packet.publish(Version::V5), Some(("gone".into(), b"will".to_vec()))),
-        other => panic!("{other:?}"),
-    }
+    assert_hears(&mut wills, "gone", b"will", WILLS_WITHIN);
     let again = rollcall(&cluster, 0, ADMIN, &["restore", path]);
     assert!(again.0 == Some(1) && again.1.contains("restored here already"), "{again:?}");
     // And what was restored is kept as anything else is.

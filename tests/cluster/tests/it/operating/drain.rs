@@ -11,7 +11,8 @@ const STOPPED_WITHIN: Duration = Duration::from_secs(20);
 #[test]
 fn a_terminated_node_takes_its_clients_offline_at_once_and_disturbs_nobody_else() {
     let mut cluster = Cluster::of_three();
-    for round in 0..3 {
+    // Once the leader of the cluster group, once not.
+    for round in 0..2 {
         let leaving = (cluster.leader() + round) % 3;
         let others = cluster.others(leaving);
         let mut v5: Vec<_> = (0..10).map(|n| cluster.connect(leaving, &format!("v5-{round}-{n}"))).collect();

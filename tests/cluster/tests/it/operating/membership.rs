@@ -1,10 +1,11 @@
 //! The cluster grows, shrinks and heals while it serves.
 
+use crate::common::{cli, outcome};
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::mqtt::kind;
-use rollcall_test_cluster::{Cluster, Options, binary, deadline, http, metrics};
+use rollcall_test_cluster::{Cluster, Options, deadline, http, metrics};
 use std::collections::BTreeSet;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 const PARTITIONS: u16 = 6;
@@ -57,38 +58,22 @@ fn two_nodes_join_and_take_their_share_while_clients_come_and_go() {
     }
 }
 
-/// An operator's verb that waits for a node.
-fn waiting(cluster: &Cluster, arguments: &[&str]) -> Child {
-    Command::new(binary::rollcall())
-        .args(arguments)
-        .env("ROLLCALL_ADMIN_URL", format!("http://{}", cluster.nodes[1].addresses.admin))
-        .env("ROLLCALL_USER", OPERATOR.0)
-        .env("ROLLCALL_PASSWORD", OPERATOR.1)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap()
-}
-
-/// Its exit code and all that it said.
-fn said(verb: Child) -> (Option<i32>, String) {
-    let output = verb.wait_with_output().unwrap();
-    let text = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8(text).unwrap())
-}
-
 #[test]
 fn an_operator_waits_until_a_node_has_joined_and_until_it_has_left() {
     let mut cluster = cluster();
-    let (code, text) = said(waiting(&cluster, &["join", "n4", "--timeout-s", "1"]));
+    let (code, text) = outcome(cli(&cluster, (1, OPERATOR), &["join", "n4", "--timeout-s", "1"]).output());
     assert!(code == Some(1) && text.contains("n4 is no member yet: start it"), "{code:?} {text}");
-    let verb = waiting(&cluster, &["join", "n4", "--timeout-s", "90"]);
+    let verb = cli(&cluster, (1, OPERATOR), &["join", "n4", "--timeout-s", "90"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     let fourth = cluster.add_node("n4");
-    let (code, text) = said(verb);
+    let (code, text) = outcome(verb.wait_with_output());
     assert!(code == Some(0) && text.contains("n4 is a member, serves, and has its share"), "{code:?} {text}");
     cluster.wait_node_ready(fourth);
     assert!(replicas_at(&cluster, fourth).unwrap() >= 4);
-    let (code, text) = said(waiting(&cluster, &["leave", "n4", "--wait", "--timeout-s", "90"]));
+    let (code, text) = outcome(cli(&cluster, (1, OPERATOR), &["leave", "n4", "--wait", "--timeout-s", "90"]).output());
     assert!(code == Some(0) && text.contains("n4 has left the cluster"), "{code:?} {text}");
     assert!(cluster.nodes[fourth].ended(MOVED_WITHIN).success());
     settled(&cluster, &[0, 1, 2], &[6, 6, 6]);

@@ -10,8 +10,9 @@ pub(crate) mod rolling;
 pub(crate) mod traces;
 pub(crate) mod verbs;
 
-use rollcall_test_cluster::http::{self, Response, basic};
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
+use crate::common::{ALL, assert_closed, assert_hears, call, parsed};
+use rollcall_test_cluster::http;
+use rollcall_test_cluster::mqtt::{Connect, Connection, Version};
 use rollcall_test_cluster::{Cluster, Options, deadline};
 use rollcall_test_cluster::{
     config::{ADMIN, OPERATOR},
@@ -20,74 +21,52 @@ use rollcall_test_cluster::{
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const ALL: [usize; 3] = [0, 1, 2];
 const SOON: Duration = Duration::from_secs(10);
-const DISCONNECT: u8 = 14;
-
-fn call(cluster: &Cluster, place: usize, method: &str, path: &str, body: &Value) -> Response {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let authorization = basic(OPERATOR.0, OPERATOR.1);
-    let target = format!("/api/v1/{path}");
-    let to = cluster.nodes[place].addresses.admin;
-    http::send_json(to, method, &target, &[("Authorization", &authorization)], &body).unwrap()
-}
 
 fn get(cluster: &Cluster, place: usize, path: &str) -> Value {
-    let answer = call(cluster, place, "GET", path, &Value::Null);
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    serde_json::from_str(&answer.text()).unwrap()
+    parsed(&call(cluster, (place, OPERATOR), "GET", path, &Value::Null))
 }
 
-/// The next message of a client.
-fn message(client: &mut Connection) -> (String, Vec<u8>) {
-    match client.next(SOON) {
-        Arrival::Packet(packet) => packet.publish(client.version()).unwrap_or_else(|| panic!("{packet:?}")),
-        other => panic!("{other:?}"),
-    }
-}
-
-#[test]
-fn a_client_is_seen_changed_and_kicked_from_any_node() {
-    let cluster = Cluster::beside_others();
+fn a_client_is_seen_changed_and_kicked_from_any_node(cluster: &Cluster) {
     for place in ALL {
         let (id, asked) = (format!("kicked/{place}"), (place + 1) % 3);
         let path = format!("clients/kicked%2F{place}");
         let mut client = cluster.connect(place, &id);
-        assert_eq!(get(&cluster, asked, &path)["online"], true);
-        let listed = get(&cluster, asked, "clients?prefix=kicked%2F&online=true");
+        assert_eq!(get(cluster, asked, &path)["online"], true);
+        let listed = get(cluster, asked, "clients?prefix=kicked%2F&online=true");
         assert_eq!(listed["clients"][0]["node"], format!("n{}", place + 1));
         let subscription = json!({"filter": "ops/+", "qos": 1});
-        let made = call(&cluster, asked, "POST", &format!("{path}/subscriptions"), &subscription);
+        let made = call(cluster, (asked, OPERATOR), "POST", &format!("{path}/subscriptions"), &subscription);
         assert_eq!(made.status, 201, "{}", made.text());
-        assert_eq!(get(&cluster, (place + 2) % 3, &format!("{path}/subscriptions"))["subscriptions"][0]["qos"], 1);
+        assert_eq!(get(cluster, (place + 2) % 3, &format!("{path}/subscriptions"))["subscriptions"][0]["qos"], 1);
         // Whatever is published afterwards on any node reaches it.
         let published =
-            call(&cluster, asked, "POST", "messages", &json!({"topic": "ops/1", "payload": "hi", "qos": 0}));
+            call(cluster, (asked, OPERATOR), "POST", "messages", &json!({"topic": "ops/1", "payload": "hi", "qos": 0}));
         assert_eq!(published.status, 200, "{}", published.text());
-        assert_eq!(message(&mut client), ("ops/1".to_owned(), b"hi".to_vec()));
-        let topics = get(&cluster, asked, "topics?prefix=ops");
+        assert_hears(&mut client, "ops/1", b"hi", SOON);
+        let topics = get(cluster, asked, "topics?prefix=ops");
         assert_eq!(
             topics["topics"],
             json!([{"filter": "ops/+", "nodes": [format!("n{}", place + 1)], "subscriptions": 1}])
         );
-        let taken = call(&cluster, asked, "DELETE", &format!("{path}/subscriptions/ops%2F+"), &Value::Null);
+        let taken = call(cluster, (asked, OPERATOR), "DELETE", &format!("{path}/subscriptions/ops%2F+"), &Value::Null);
         assert_eq!(taken.status, 204, "{}", taken.text());
-        assert_eq!(call(&cluster, asked, "DELETE", &path, &Value::Null).status, 204);
-        let packets = client.to_the_end(SOON).unwrap();
-        let codes: Vec<_> = packets.iter().map(|packet| (packet.kind(), packet.body.first().copied())).collect();
-        assert_eq!(codes, [(DISCONNECT, Some(0x98))]);
+        assert_eq!(call(cluster, (asked, OPERATOR), "DELETE", &path, &Value::Null).status, 204);
+        assert_closed(&mut client, 0x98, SOON);
         cluster.wait_online(&ALL, &id, false, SOON);
-        assert_eq!(get(&cluster, asked, &path)["last_disconnect"]["reason"], "kicked");
-        assert_eq!(call(&cluster, asked, "DELETE", &path, &Value::Null).status, 404, "it is not connected any more");
+        assert_eq!(get(cluster, asked, &path)["last_disconnect"]["reason"], "kicked");
+        assert_eq!(
+            call(cluster, (asked, OPERATOR), "DELETE", &path, &Value::Null).status,
+            404,
+            "it is not connected any more"
+        );
     }
-    let audit = get(&cluster, 0, "audit?limit=1000");
+    let audit = get(cluster, 0, "audit?limit=1000");
     let kicks = audit["audit"].as_array().unwrap().iter().filter(|record| record["action"] == "kick_client");
     assert_eq!(kicks.count(), 6, "each was recorded before it was done");
 }
 
-#[test]
-fn the_will_of_a_client_is_seen_and_its_session_deleted_from_any_node() {
-    let cluster = Cluster::beside_others();
+fn the_will_of_a_client_is_seen_and_its_session_deleted_from_any_node(cluster: &Cluster) {
     let mut heir = cluster.connect(0, "heir");
     heir.subscribe("gone/+").unwrap();
     for place in ALL {
@@ -104,14 +83,15 @@ fn the_will_of_a_client_is_seen_and_its_session_deleted_from_any_node() {
             "topic": format!("gone/{place}"), "payload": "bye", "qos": 0, "retain": false, "properties": {},
             "delay_s": 0, "due_at": null,
         });
-        assert_eq!(get(&cluster, asked, &format!("{path}/will")), owed);
-        let deleted = call(&cluster, (place + 2) % 3, "DELETE", &format!("{path}?delete_session=true"), &Value::Null);
+        assert_eq!(get(cluster, asked, &format!("{path}/will")), owed);
+        let deleted =
+            call(cluster, ((place + 2) % 3, OPERATOR), "DELETE", &format!("{path}?delete_session=true"), &Value::Null);
         assert_eq!(deleted.status, 204, "{}", deleted.text());
         assert_eq!(client.to_the_end(SOON).unwrap(), []);
-        assert_eq!(message(&mut heir), (format!("gone/{place}"), b"bye".to_vec()));
+        assert_hears(&mut heir, &format!("gone/{place}"), b"bye", SOON);
         for (what, code) in [("will", "no_will"), ("subscriptions", "no_session")] {
             deadline::until(code, SOON, || {
-                let gone = call(&cluster, asked, "GET", &format!("{path}/{what}"), &Value::Null);
+                let gone = call(cluster, (asked, OPERATOR), "GET", &format!("{path}/{what}"), &Value::Null);
                 if gone.text().contains(code) { Ok(()) } else { Err(gone.text()) }
             });
         }
@@ -121,15 +101,13 @@ fn the_will_of_a_client_is_seen_and_its_session_deleted_from_any_node() {
     }
 }
 
-#[test]
-fn shared_groups_and_retained_messages_are_seen_from_any_node() {
-    let cluster = Cluster::beside_others();
+fn shared_groups_and_retained_messages_are_seen_from_any_node(cluster: &Cluster) {
     let mut members: Vec<_> = ALL.iter().map(|place| cluster.connect(*place, &format!("member-{place}"))).collect();
     for member in &mut members {
         member.subscribe("$share/workers/jobs/#").unwrap();
     }
     for place in ALL {
-        let groups = get(&cluster, place, "shared-groups");
+        let groups = get(cluster, place, "shared-groups");
         let group = &groups["shared_groups"][0];
         assert_eq!(
             (&group["group"], &group["filter"], &group["lag"]),
@@ -142,15 +120,15 @@ fn shared_groups_and_retained_messages_are_seen_from_any_node() {
     }
     for (place, topic) in ["kept/a", "kept/b", "kept/c"].iter().enumerate() {
         let kept = json!({"topic": topic, "payload": topic, "qos": 1, "retain": true});
-        assert_eq!(call(&cluster, place, "POST", "messages", &kept).status, 200);
+        assert_eq!(call(cluster, (place, OPERATOR), "POST", "messages", &kept).status, 200);
     }
     for place in ALL {
-        let listed = get(&cluster, place, "retained?filter=kept%2F%2B");
+        let listed = get(cluster, place, "retained?filter=kept%2F%2B");
         assert_eq!(listed["retained"].as_array().unwrap().len(), 3 - place);
         let one = format!("retained/kept%2F{}", ["a", "b", "c"][place]);
-        assert_eq!(get(&cluster, place, &one)["qos"], 1);
-        assert_eq!(call(&cluster, place, "DELETE", &one, &Value::Null).status, 204);
-        assert_eq!(call(&cluster, (place + 1) % 3, "GET", &one, &Value::Null).status, 404);
+        assert_eq!(get(cluster, place, &one)["qos"], 1);
+        assert_eq!(call(cluster, (place, OPERATOR), "DELETE", &one, &Value::Null).status, 204);
+        assert_eq!(call(cluster, ((place + 1) % 3, OPERATOR), "GET", &one, &Value::Null).status, 404);
     }
 }
 
@@ -170,7 +148,7 @@ fn a_drained_node_sends_its_clients_away_leads_nothing_and_answers_until_it_is_t
     let mut v3 = cluster.connect_as(drained, &user_connect(Version::V311, "closed"));
     let mut stays = cluster.connect(others[0], "stays");
     let path = format!("nodes/n{}/drain", drained + 1);
-    let told = call(&cluster, others[1], "POST", &path, &Value::Null);
+    let told = call(&cluster, (others[1], OPERATOR), "POST", &path, &Value::Null);
     assert_eq!(told.status, 202, "{}", told.text());
     let packets = v5.to_the_end(SOON).unwrap();
     assert_eq!(packets[0].body.first(), Some(&0x9c), "{packets:?}");
@@ -186,17 +164,14 @@ fn a_drained_node_sends_its_clients_away_leads_nothing_and_answers_until_it_is_t
     assert_eq!(get(&cluster, drained, "nodes")["nodes"][drained]["draining"], true);
     cluster.assert_online(&ALL, "stays", true);
     stays.ping().unwrap();
-    let authorization = basic(ADMIN.0, ADMIN.1);
     let refused = Connection::connect(cluster.nodes[drained].addresses.mqtt, &user_connect(Version::V5, "late"));
     assert!(refused.is_err(), "it lets nobody in");
     // It is still one of those that vote, and reads and changes are answered.
     let block = json!({"kind": "client_id", "include": "nobody"});
-    let to = cluster.nodes[drained].addresses.admin;
-    let headers = [("Authorization", &*authorization)];
-    let made = http::send_json(to, "PUT", "/api/v1/block-rules/b", &headers, &block.to_string()).unwrap();
+    let made = call(&cluster, (drained, ADMIN), "PUT", "block-rules/b", &block);
     assert_eq!(made.status, 201, "{}", made.text());
 
-    assert_eq!(call(&cluster, others[0], "DELETE", &path, &Value::Null).status, 202);
+    assert_eq!(call(&cluster, (others[0], OPERATOR), "DELETE", &path, &Value::Null).status, 202);
     deadline::until("it serves again", Duration::from_secs(20), || match is_ready(&cluster, drained) {
         true => Ok(()),
         false => Err("not ready".to_owned()),
@@ -204,4 +179,13 @@ fn a_drained_node_sends_its_clients_away_leads_nothing_and_answers_until_it_is_t
     let mut back = cluster.connect(drained, "moves");
     back.ping().unwrap();
     cluster.assert_online(&ALL, "moves", true);
+}
+
+/// The first counts all kicks in the audit log.
+#[test]
+fn clients_and_their_messages_are_managed_from_any_node() {
+    let cluster = Cluster::beside_others();
+    a_client_is_seen_changed_and_kicked_from_any_node(&cluster);
+    the_will_of_a_client_is_seen_and_its_session_deleted_from_any_node(&cluster);
+    shared_groups_and_retained_messages_are_seen_from_any_node(&cluster);
 }

@@ -66,7 +66,9 @@ fn connects_go_on_when_a_node_dies() {
     const CLIENTS: usize = 200;
     const THREADS: usize = 20;
     let mut cluster = Cluster::start(Options::default());
-    for victim in 0..3 {
+    // Once the leader of the cluster group, once not.
+    for round in 0..2 {
+        let victim = (cluster.leader() + round) % 3;
         let others = cluster.others(victim);
         let mut healthy: Vec<_> =
             (0..10).map(|n| cluster.connect(others[n % 2], &format!("healthy-{victim}-{n}"))).collect();

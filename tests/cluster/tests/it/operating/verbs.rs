@@ -1,19 +1,15 @@
 //! The operator's verbs, each of them doing what it says on real nodes, for people and as JSON.
 
-use rollcall_test_cluster::http::{self, basic};
+use crate::common::{ALL, call, cli};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Version};
-use rollcall_test_cluster::{Cluster, Options, binary, deadline};
+use rollcall_test_cluster::{Cluster, Options, deadline};
 use rollcall_test_cluster::{
     config::{ADMIN, OPERATOR, USER},
     mqtt::user_connect,
 };
 use serde_json::{Value, json};
-use std::{
-    process::{Command, Output},
-    time::Duration,
-};
+use std::{process::Output, time::Duration};
 
-const ALL: [usize; 3] = [0, 1, 2];
 const SOON: Duration = Duration::from_secs(20);
 
 /// Somebody who operates a cluster through one of its nodes.
@@ -26,13 +22,7 @@ struct Operator<'c> {
 
 impl Operator<'_> {
     fn run(&self, arguments: &[&str]) -> Output {
-        let addresses = &self.cluster.nodes[self.place].addresses;
-        Command::new(binary::rollcall())
-            .args(arguments)
-            .env("ROLLCALL_ADMIN_URL", format!("http://{}", addresses.admin))
-            .env("ROLLCALL_URL", format!("http://{}", addresses.http))
-            .env("ROLLCALL_USER", self.account.0)
-            .env("ROLLCALL_PASSWORD", self.account.1)
+        cli(self.cluster, (self.place, self.account), arguments)
             .env("ROLLCALL_NEW_PASSWORD", "secret9")
             .output()
             .unwrap()
@@ -63,10 +53,8 @@ fn first_column(table: &str) -> Vec<&str> {
     table.lines().skip(1).filter_map(|line| line.split("  ").next()).collect()
 }
 
-#[test]
-fn clients_are_listed_by_what_is_wanted_of_them_and_kicked() {
-    let cluster = Cluster::beside_others();
-    let operator = Operator { cluster: &cluster, place: 1, account: OPERATOR };
+fn clients_are_listed_by_what_is_wanted_of_them_and_kicked(cluster: &Cluster) {
+    let operator = Operator { cluster, place: 1, account: OPERATOR };
     // A client chooses its id, and an operator looks at it.
     let steering = "verb/\u{1b}[2J\u{9b}2J";
     let mut clients: Vec<Connection> =
@@ -108,14 +96,12 @@ fn clients_are_listed_by_what_is_wanted_of_them_and_kicked() {
     assert!(online.len() == 1 && online[0].starts_with("verb/1 ") && online[0].contains(" n1 "), "{told}");
 }
 
-#[test]
-fn a_device_that_does_not_come_in_is_found_from_any_node() {
-    let cluster = Cluster::beside_others();
+fn a_device_that_does_not_come_in_is_found_from_any_node(cluster: &Cluster) {
     let wrong = Connect { password: Some("old".into()), ..user_connect(Version::V5, "lost/1") };
     for _ in 0..2 {
         assert!(Connection::connect(cluster.nodes[0].addresses.mqtt, &wrong).is_err());
     }
-    let operator = Operator { cluster: &cluster, place: 2, account: OPERATOR };
+    let operator = Operator { cluster, place: 2, account: OPERATOR };
     deadline::until("it is told", SOON, || {
         let told = operator.says(&["refusals", "lost/1", "--json"]);
         let told: Value = serde_json::from_str(&told).unwrap_or_default();
@@ -126,11 +112,9 @@ fn a_device_that_does_not_come_in_is_found_from_any_node() {
     assert_eq!(operator.says(&["refusals", "lost/2"]).lines().count(), 1, "nothing but the head");
 }
 
-#[test]
-fn accounts_and_policies_are_changed_and_moved() {
-    let cluster = Cluster::beside_others();
-    let admin = Operator { cluster: &cluster, place: 2, account: ADMIN };
-    let operator = Operator { cluster: &cluster, place: 0, account: OPERATOR };
+fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
+    let admin = Operator { cluster, place: 2, account: ADMIN };
+    let operator = Operator { cluster, place: 0, account: OPERATOR };
     assert_eq!(admin.says(&["users", "add", "clerk", "--role", "viewer"]), "clerk is added with role viewer\n");
     assert!(admin.refuses(&["users", "add", "clerk"]).contains("412"), "it keeps what it has");
     let clerk = Operator { account: ("clerk", "secret9"), ..operator };
@@ -206,10 +190,7 @@ fn nodes_are_drained_and_taken_back_and_tell_what_they_are_told_to() {
     }
     assert_eq!(operator.json(&["log-level", "rollcall_raft=debug"]), json!({"directives": "rollcall_raft=debug"}));
     assert_eq!(operator.says(&["log-level"]), "rollcall_raft=debug\n");
-    let admin = cluster.nodes[0].addresses.admin;
-    let authorization = basic(OPERATOR.0, OPERATOR.1);
-    let headers = [("Authorization", &*authorization)];
-    let empty = http::send_json(admin, "PUT", "/api/v1/log-level", &headers, r#"{"directives":""}"#).unwrap();
+    let empty = call(&cluster, (0, OPERATOR), "PUT", "log-level", &json!({"directives": ""}));
     assert_eq!(empty.status, 422, "{}", empty.text());
 
     // Every line of the log is one JSON object, as configured; the change itself is told although only a part was named.
@@ -239,4 +220,12 @@ fn all_come_back_after_a_storm_and_no_answer_is_wrong() {
     assert_eq!(back["status"]["false_when_back"], 0, "{back}");
     let gone = storm("--stay-away --share 50");
     assert!(gone["dropped"] == 75 && gone["status"]["all_false_s"].as_f64().is_some_and(|s| s > 0.0), "{gone}");
+}
+
+#[test]
+fn verbs_show_and_change_clients_accounts_and_policies() {
+    let cluster = Cluster::beside_others();
+    clients_are_listed_by_what_is_wanted_of_them_and_kicked(&cluster);
+    accounts_and_policies_are_changed_and_moved(&cluster);
+    a_device_that_does_not_come_in_is_found_from_any_node(&cluster);
 }

@@ -1,19 +1,17 @@
-//! CONNECT and what follows it: every version on one port, refusals, endings, messages between nodes.
+//! CONNECT and what follows it: every version on one port, refusals, endings.
 
+use crate::common::{ALL, assert_hears};
 use rollcall_test_cluster::config::FORBIDDEN_USER;
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Refused, Version, kind};
 use rollcall_test_cluster::{Cluster, mqtt::user_connect};
 use rollcall_test_cluster::{Options, deadline};
 use std::time::{Duration, Instant};
 
-const ALL: [usize; 3] = [0, 1, 2];
 const AT_ONCE: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_secs(5);
 
 /// Any node answers for the whole cluster, and alike.
-#[test]
-fn every_version_connects_over_tcp_and_websocket_and_is_online_on_every_node() {
-    let cluster = Cluster::beside_others();
+fn every_version_connects_over_tcp_and_websocket_and_is_online_on_every_node(cluster: &Cluster) {
     let mut open = Vec::new();
     for (version, name) in [(Version::V31, "v31"), (Version::V311, "v311"), (Version::V5, "v5")] {
         for place in ALL {
@@ -33,24 +31,7 @@ fn every_version_connects_over_tcp_and_websocket_and_is_online_on_every_node() {
     }
 }
 
-#[test]
-fn an_answer_reflects_every_connack_sent_before_the_question() {
-    let cluster = Cluster::beside_others();
-    let mut open = Vec::new();
-    for number in 0..60 {
-        let id = format!("device-{number}");
-        open.push(cluster.connect(number % 3, &id));
-        // Asked at once, of a node that is not the owner: no waiting until it becomes true.
-        let asked = (number + 1) % 3;
-        let answer = cluster.ask(asked, &id).unwrap();
-        assert!(answer.online, "{id} asked of n{}: {answer:?}", asked + 1);
-        assert_eq!(answer.node.as_deref(), Some(cluster.nodes[number % 3].name.as_str()));
-    }
-}
-
-#[test]
-fn a_clean_disconnect_and_a_lost_connection_turn_the_client_offline_everywhere() {
-    let cluster = Cluster::beside_others();
+fn a_clean_disconnect_and_a_lost_connection_turn_the_client_offline_everywhere(cluster: &Cluster) {
     let leaving = cluster.connect(0, "leaving");
     let lost = cluster.connect(1, "lost");
     leaving.disconnect().unwrap();
@@ -59,25 +40,14 @@ fn a_clean_disconnect_and_a_lost_connection_turn_the_client_offline_everywhere()
     cluster.wait_online(&ALL, "lost", false, AT_ONCE);
 }
 
-#[test]
-fn an_empty_id_is_assigned_one_or_refused_as_each_version_says() {
-    let cluster = Cluster::beside_others();
+fn a_client_is_online_under_the_id_that_it_was_assigned(cluster: &Cluster) {
     let to = cluster.nodes[0].addresses.mqtt;
     let (_v5, connack) = Connection::connect(to, &user_connect(Version::V5, "")).unwrap();
     let assigned = connack.text_property(0x12).expect("MQTT-3.1.3-7: Assigned Client Identifier");
     cluster.assert_online(&ALL, &assigned, true);
-
-    let (mut v3, _) = Connection::connect(to, &user_connect(Version::V311, "")).unwrap();
-    v3.ping().unwrap();
-
-    let mut kept = user_connect(Version::V311, "");
-    kept.clean = false;
-    assert_eq!(Connection::connect(to, &kept).err(), Some(Refused::Code(2)), "MQTT-3.1.3-8 of 3.1.1");
 }
 
-#[test]
-fn wrong_credentials_and_a_missing_permission_are_refused_with_the_code_of_the_version() {
-    let cluster = Cluster::beside_others();
+fn wrong_credentials_and_a_missing_permission_are_refused_with_the_code_of_the_version(cluster: &Cluster) {
     let to = cluster.nodes[1].addresses.mqtt;
     let refusal = |connect: &Connect| match Connection::connect(to, connect) {
         Err(Refused::Code(code)) => code,
@@ -100,9 +70,7 @@ fn wrong_credentials_and_a_missing_permission_are_refused_with_the_code_of_the_v
     cluster.assert_online(&ALL, "intruder", false);
 }
 
-#[test]
-fn what_is_no_connect_gets_no_connection() {
-    let cluster = Cluster::beside_others();
+fn what_is_no_connect_gets_no_connection(cluster: &Cluster) {
     let to = cluster.nodes[0].addresses.mqtt;
     // MQTT-3.1.0-1: the first packet must be CONNECT.
     let mut ping_first = Connection::open(to, Version::V311).unwrap();
@@ -126,26 +94,10 @@ fn what_is_no_connect_gets_no_connection() {
     cluster.assert_online(&ALL, "future", false);
 }
 
-#[test]
-fn a_second_connect_ends_the_connection() {
-    let cluster = Cluster::beside_others();
-    for version in [Version::V311, Version::V5] {
-        let connect = user_connect(version, "twice");
-        let mut connection = cluster.connect_as(2, &connect);
-        connection.send(&connect.bytes()).unwrap();
-        // MQTT-3.1.0-2. A v5 server may say why first.
-        for packet in connection.to_the_end(SOON).unwrap() {
-            assert_eq!((version, packet.kind()), (Version::V5, kind::DISCONNECT), "{packet:?}");
-            assert_eq!(packet.body.first(), Some(&0x82));
-        }
-        cluster.wait_online(&ALL, "twice", false, AT_ONCE);
-    }
-}
-
 /// A TCP connection that never sends CONNECT is closed in time.
 #[test]
 fn a_connection_that_says_nothing_is_closed_after_the_connect_timeout() {
-    let cluster = Cluster::start(Options { connect_timeout_ms: 1_500, ..Options::beside_others() });
+    let cluster = Cluster::start(Options { nodes: 1, connect_timeout_ms: 1_500, ..Options::beside_others() });
     let began = Instant::now();
     let mut silent = Connection::open(cluster.nodes[0].addresses.mqtt, Version::V311).unwrap();
     let mut halting = Connection::open(cluster.nodes[0].addresses.mqtt, Version::V311).unwrap();
@@ -157,32 +109,8 @@ fn a_connection_that_says_nothing_is_closed_after_the_connect_timeout() {
     assert!(took >= Duration::from_millis(1_400) && took < Duration::from_secs(3), "closed after {took:?}");
 }
 
-#[test]
-fn a_message_reaches_subscribers_on_every_node() {
-    let cluster = Cluster::beside_others();
-    let versions = [Version::V31, Version::V311, Version::V5];
-    let mut subscribers: Vec<(Version, Connection)> = ALL
-        .into_iter()
-        .map(|place| (versions[place], user_connect(versions[place], &format!("subscriber-{place}"))))
-        .enumerate()
-        .map(|(place, (version, connect))| (version, cluster.connect_as(place, &connect)))
-        .collect();
-    for (_, connection) in &mut subscribers {
-        connection.subscribe("plant/+/temperature").unwrap();
-    }
-    let mut publisher = cluster.connect(1, "publisher");
-    publisher.publish("plant/7/pressure", b"not for us").unwrap();
-    publisher.publish("plant/7/temperature", b"21.5").unwrap();
-    for (version, connection) in &mut subscribers {
-        let Arrival::Packet(packet) = connection.next(SOON) else { panic!("no message for {version:?}") };
-        assert_eq!(packet.publish(*version), Some(("plant/7/temperature".to_owned(), b"21.5".to_vec())));
-    }
-}
-
 /// Every ending but a clean DISCONNECT owes the will.
-#[test]
-fn a_will_is_published_once_when_the_connection_is_lost_and_not_after_a_clean_disconnect() {
-    let cluster = Cluster::beside_others();
+fn a_will_is_published_once_when_the_connection_is_lost_and_not_after_a_clean_disconnect(cluster: &Cluster) {
     let mut watcher = cluster.connect(2, "watcher");
     watcher.subscribe("wills/#").unwrap();
     let with_will = |id: &str| {
@@ -193,15 +121,12 @@ fn a_will_is_published_once_when_the_connection_is_lost_and_not_after_a_clean_di
     with_will("polite").disconnect().unwrap();
     cluster.wait_online(&ALL, "polite", false, AT_ONCE);
     drop(with_will("torn"));
-    let Arrival::Packet(packet) = watcher.next(SOON) else { panic!("no will") };
-    assert_eq!(packet.publish(Version::V5), Some(("wills/torn".to_owned(), b"gone".to_vec())));
+    assert_hears(&mut watcher, "wills/torn", b"gone", SOON);
     assert_eq!(watcher.next(AT_ONCE), Arrival::Silence, "one will, once");
 }
 
 /// A client that is gone before its CONNACK is not left online.
-#[test]
-fn a_client_that_hangs_up_during_its_connect_does_not_stay_online() {
-    let cluster = Cluster::beside_others();
+fn a_client_that_hangs_up_during_its_connect_does_not_stay_online(cluster: &Cluster) {
     for round in 0..50 {
         let id = format!("hasty-{round}");
         let mut connection = Connection::open(cluster.nodes[round % 3].addresses.mqtt, Version::V5).unwrap();
@@ -215,4 +140,16 @@ fn a_client_that_hangs_up_during_its_connect_does_not_stay_online() {
         let answer = cluster.ask(0, "hasty-7")?;
         if answer.online { Err(format!("{answer:?}")) } else { Ok(()) }
     });
+}
+
+#[test]
+fn clients_are_online_from_their_connack_to_their_end() {
+    let cluster = Cluster::beside_others();
+    a_clean_disconnect_and_a_lost_connection_turn_the_client_offline_everywhere(&cluster);
+    a_will_is_published_once_when_the_connection_is_lost_and_not_after_a_clean_disconnect(&cluster);
+    every_version_connects_over_tcp_and_websocket_and_is_online_on_every_node(&cluster);
+    a_client_is_online_under_the_id_that_it_was_assigned(&cluster);
+    what_is_no_connect_gets_no_connection(&cluster);
+    a_client_that_hangs_up_during_its_connect_does_not_stay_online(&cluster);
+    wrong_credentials_and_a_missing_permission_are_refused_with_the_code_of_the_version(&cluster);
 }

@@ -1,9 +1,10 @@
 //! Streams of presence events: whoever follows one over any nodes, through drops and deaths, sees every transition once,
 //! in the order of the log, and ends with what the status query says.
 
+use crate::common::{Process, looked_up};
+use crate::storm::more_connects;
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::event_stream::{EventStream, StreamEvent};
-use rollcall_test_cluster::http::basic;
 use rollcall_test_cluster::mqtt::{Connection, Version};
 use rollcall_test_cluster::{Cluster, Options, binary, deadline};
 use rollcall_test_cluster::{config::OPERATOR, mqtt::user_connect};
@@ -11,8 +12,8 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -118,7 +119,7 @@ impl Wanderer<'_> {
 }
 
 /// Clients that come and go at nodes of their own, whatever happens to these, until it is over.
-fn churn(nodes: &[SocketAddr], worker: usize, over: &AtomicBool, acknowledged: &AtomicUsize) {
+fn churn(nodes: &[SocketAddr], worker: usize, over: &AtomicBool, acknowledged: &AtomicU64) {
     let mut open: BTreeMap<String, Connection> = BTreeMap::new();
     for step in 0_usize.. {
         if over.load(Ordering::SeqCst) {
@@ -187,13 +188,14 @@ fn assert_whole(events: &[Event]) {
 }
 
 /// Clients come and go while nodes are killed and come back, one after the other, leaders among them.
-fn followed_through_kills(options: Options) {
-    let mut cluster = Cluster::start(options);
+#[test]
+fn a_reader_that_goes_on_elsewhere_misses_nothing_where_no_node_has_every_partition() {
+    let mut cluster = Cluster::start(Options { nodes: 4, partitions: 6, replicas: 3, ..Options::beside_others() });
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.http).collect();
     let listeners: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
     let places: Vec<usize> = (0..nodes.len()).collect();
     let began = beginning(nodes[0]);
-    let (over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let (over, acknowledged) = (AtomicBool::new(false), AtomicU64::new(0));
     let wanted: Mutex<Option<BTreeMap<u64, u64>>> = Mutex::new(None);
     // Nobody waits for the reader any more.
     let left = AtomicBool::new(false);
@@ -234,22 +236,14 @@ fn followed_through_kills(options: Options) {
             let victim = if round == 0 { cluster.leader() } else { (cluster.leader() + 1) % nodes.len() };
             let led = cluster.led_by(victim).unwrap();
             assert!(round > 0 || !led.is_empty(), "{led:?}");
-            let before = acknowledged.load(Ordering::SeqCst);
-            deadline::until("clients come and go", SOON * 3, || match acknowledged.load(Ordering::SeqCst) - before {
-                60.. => Ok(()),
-                fewer => Err(format!("{fewer} connects")),
-            });
+            more_connects(&acknowledged, 60, SOON * 3);
             // Some that nobody takes over: the dead node's own.
             let lost: Vec<Connection> =
                 (0..3).map(|number| cluster.connect(victim, &format!("lost-{round}-{number}"))).collect();
-            acknowledged.fetch_add(lost.len(), Ordering::SeqCst);
+            acknowledged.fetch_add(lost.len() as u64, Ordering::SeqCst);
             cluster.nodes[victim].kill();
             drop(lost);
-            let before = acknowledged.load(Ordering::SeqCst);
-            deadline::until("others go on", SOON * 3, || match acknowledged.load(Ordering::SeqCst) - before {
-                40.. => Ok(()),
-                fewer => Err(format!("{fewer} connects")),
-            });
+            more_connects(&acknowledged, 40, SOON * 3);
             cluster.nodes[victim].start();
             cluster.wait_node_ready(victim);
         }
@@ -285,7 +279,7 @@ fn followed_through_kills(options: Options) {
     assert_whole(&follower.events);
     assert!(follower.streams >= 10, "only {} streams", follower.streams);
     assert!(follower.served_by.len() >= 3, "only nodes {:?}", follower.served_by);
-    let connects = follower.events.iter().filter(|event| event.kind == "client_connected").count();
+    let connects = follower.events.iter().filter(|event| event.kind == "client_connected").count() as u64;
     assert!(connects > acknowledged.load(Ordering::SeqCst), "{connects} connects, more were acknowledged");
     assert!(follower.events.iter().any(|event| event.data["reason"] == "node_lost"), "nobody died");
 
@@ -321,23 +315,13 @@ fn is_last(event: &Event, known: &BTreeMap<&str, Known>) -> bool {
     known.get(event.client()) == Some(&Known { epoch: event.number("epoch"), online: true })
 }
 
-#[test]
-fn a_reader_that_drops_and_goes_on_elsewhere_misses_nothing_while_leaders_are_killed() {
-    followed_through_kills(Options::beside_others());
-}
-
-#[test]
-fn the_same_where_no_node_has_a_replica_of_every_partition() {
-    followed_through_kills(Options { nodes: 4, partitions: 6, replicas: 3, ..Options::beside_others() });
-}
-
 /// The state read after the beginning was taken, and the events from the beginning on, make the present state.
 #[test]
 fn a_list_and_what_follows_from_before_it_make_the_state() {
     let cluster = Cluster::beside_others();
     let (http, mqtt) = (cluster.nodes[1].addresses.http, cluster.nodes[0].addresses.mqtt);
     let over = AtomicBool::new(false);
-    let acknowledged = AtomicUsize::new(0);
+    let acknowledged = AtomicU64::new(0);
     thread::scope(|scope| {
         let _stops = StopsThreads::by(|| over.store(true, Ordering::SeqCst));
         let workers: Vec<_> = (0..2)
@@ -346,21 +330,11 @@ fn a_list_and_what_follows_from_before_it_make_the_state() {
                 scope.spawn(move || churn(&[mqtt], worker, over, acknowledged))
             })
             .collect();
-        deadline::until("clients come and go", SOON, || match acknowledged.load(Ordering::SeqCst) {
-            30.. => Ok(()),
-            fewer => Err(format!("{fewer} connects")),
-        });
+        more_connects(&acknowledged, 30, SOON);
         // First the place, then the list, then what came since the place.
         let began = beginning(http);
-        let before = acknowledged.load(Ordering::SeqCst);
-        deadline::until("and more of them", SOON, || match acknowledged.load(Ordering::SeqCst) - before {
-            10.. => Ok(()),
-            fewer => Err(format!("{fewer} connects")),
-        });
-        let authorization = basic(OPERATOR.0, OPERATOR.1);
-        let headers = [("Authorization", authorization.as_str())];
-        let listed = cluster.request(2, "GET", "/clients?prefix=c-&limit=1000", &headers).unwrap();
-        let listed: Value = serde_json::from_slice(&listed.body).unwrap();
+        more_connects(&acknowledged, 10, SOON);
+        let listed = looked_up(&cluster, 2, "/clients?prefix=c-&limit=1000");
         assert!(listed["cursor"].is_null());
         let mut known: BTreeMap<String, Known> = BTreeMap::new();
         for client in listed["clients"].as_array().unwrap() {
@@ -454,7 +428,7 @@ fn a_node_that_stops_ends_its_streams_and_they_go_on_at_another() {
 
 /// A running `rollcall watch` and the lines it prints.
 struct Watching {
-    process: Child,
+    _process: Process,
     lines: mpsc::Receiver<String>,
 }
 
@@ -476,18 +450,11 @@ impl Watching {
                 }
             }
         });
-        Watching { process, lines }
+        Watching { _process: Process(process), lines }
     }
 
     fn next(&self) -> String {
         self.lines.recv_timeout(SOON * 5).expect("a line")
-    }
-}
-
-impl Drop for Watching {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
     }
 }
 

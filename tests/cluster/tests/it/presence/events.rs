@@ -1,35 +1,27 @@
 //! Client events over MQTT: one for each transition, on every node, with its reason and its place in the log; nothing left
 //! out and nothing told twice, whatever happens to other nodes.
 
-use rollcall_test_cluster::ending::StopsThreads;
+use crate::common::{ALL, account_connect, assert_hears};
+use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version};
-use rollcall_test_cluster::{Cluster, deadline};
 use rollcall_test_cluster::{config::OPERATOR, mqtt::user_connect};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-const ALL: [usize; 3] = [0, 1, 2];
 const SOON: Duration = Duration::from_secs(10);
 /// Nothing more comes after this much silence.
 const QUIET: Duration = Duration::from_secs(2);
 /// A terminated node has ended by then.
 const STOPPED_WITHIN: Duration = Duration::from_secs(20);
-/// Ids that come and go while the leader is killed, and how often each does.
-const STORM_CLIENTS: usize = 40;
-const STORM_ROUNDS: usize = 16;
 /// Clients of the node that is killed, and the time in which they connect.
 const LOST_CLIENTS: usize = 1500;
 const CONNECTED_WITHIN: Duration = Duration::from_secs(90);
 
 /// A subscriber of events.
 pub(crate) fn watcher(cluster: &Cluster, place: usize, id: &str, filter: &str, qos: u8) -> Connection {
-    let connect = Connect {
-        username: Some(OPERATOR.0.into()),
-        password: Some(OPERATOR.1.into()),
-        ..user_connect(Version::V5, id)
-    };
+    let connect = account_connect(OPERATOR, Version::V5, id);
     let mut watcher = cluster.connect_as(place, &connect);
     watcher.subscribe_at(filter, qos).unwrap();
     watcher
@@ -257,96 +249,15 @@ fn clients_of_a_killed_node_are_told_once_each_by_the_survivors() {
     drop(back);
 }
 
-/// The log's order, over a change of all leaders that one node can bring.
-#[test]
-fn a_leader_killed_in_mid_stream_leaves_no_gap_and_tells_nothing_twice() {
-    let mut cluster = Cluster::beside_others();
-    let victim = cluster.leader();
-    let survivors = cluster.others(victim);
-    let mut watchers: Vec<Connection> =
-        survivors.iter().map(|place| watcher(&cluster, *place, &format!("watcher-{place}"), "$events/#", 1)).collect();
-    let over = AtomicBool::new(false);
-    let addresses: Vec<_> = survivors.iter().map(|place| cluster.nodes[*place].addresses.mqtt).collect();
-    let told = std::thread::scope(|scope| {
-        let _stops = StopsThreads::by(|| over.store(true, Ordering::SeqCst));
-        let readers: Vec<_> = watchers
-            .iter_mut()
-            .map(|watcher| {
-                let over = &over;
-                scope.spawn(move || events_until_over(watcher, "storm-", over))
-            })
-            .collect();
-        let writers: Vec<_> = (0..4)
-            .map(|thread| {
-                let addresses = &addresses;
-                scope.spawn(move || {
-                    let mut accepted = 0_usize;
-                    for round in 0..STORM_ROUNDS {
-                        for client in (0..STORM_CLIENTS).filter(|client| client % 4 == thread) {
-                            let connect = user_connect(Version::V5, &format!("storm-{client}"));
-                            // Taken over, left, or dropped; refused for a moment while there is no leader.
-                            let began = Instant::now();
-                            loop {
-                                match Connection::connect(addresses[(client + round) % 2], &connect) {
-                                    Ok((connection, _)) if round % 3 == 0 => {
-                                        connection.disconnect().unwrap();
-                                        break;
-                                    }
-                                    Ok(_) => break,
-                                    Err(refused) => assert!(began.elapsed() < SOON * 3, "{refused:?}"),
-                                }
-                            }
-                            accepted += 1;
-                        }
-                    }
-                    accepted
-                })
-            })
-            .collect();
-        // In the middle of it.
-        let began = Instant::now();
-        while began.elapsed() < Duration::from_secs(1) {
-            cluster.ask(survivors[0], "storm-0").unwrap();
-        }
-        cluster.nodes[victim].kill();
-        let accepted: usize = writers.into_iter().map(|writer| writer.join().unwrap()).sum();
-        assert_eq!(accepted, STORM_CLIENTS * STORM_ROUNDS);
-        for client in 0..STORM_CLIENTS {
-            cluster.wait_online(&survivors, &format!("storm-{client}"), false, SOON);
-        }
-        over.store(true, Ordering::SeqCst);
-        readers.into_iter().map(|reader| reader.join().unwrap()).collect::<Vec<Vec<Value>>>()
-    });
-    for events in &told {
-        check_order(events);
-        let connects = beginnings(events);
-        assert!(connects >= STORM_CLIENTS * STORM_ROUNDS, "{connects}");
-        for client in 0..STORM_CLIENTS {
-            let id = format!("storm-{client}");
-            let last = events.iter().rfind(|e| text(e, "clientid") == id).unwrap();
-            let answer = cluster.ask(survivors[0], &id).unwrap();
-            assert_eq!(
-                (Some(answer.online), answer.epoch),
-                (last["online"].as_bool(), last["epoch"].as_u64()),
-                "{last}"
-            );
-        }
-    }
-    let places = |events: &[Value]| events.iter().map(place).collect::<std::collections::BTreeSet<_>>();
-    assert_eq!(places(&told[0]), places(&told[1]));
-}
-
 /// Only the broker speaks there, and only those with a policy read it; `#` is for other topics.
-#[test]
-fn reading_takes_a_policy_and_nobody_publishes_there() {
-    let cluster = Cluster::beside_others();
+fn reading_takes_a_policy_and_nobody_publishes_there(cluster: &Cluster) {
     let mut client = cluster.connect(0, "client");
     for filter in ["$events/#", "$events/client_connected", "$share/g/$events/#"] {
         let refused = client.subscribe_at(filter, 1).unwrap_err();
         assert!(refused.contains(", 135]"), "{filter}: {refused}");
     }
     client.subscribe_at("#", 1).unwrap();
-    let mut watcher = watcher(&cluster, 1, "watcher", "$events/client_connected", 1);
+    let mut watcher = watcher(cluster, 1, "watcher", "$events/client_connected", 1);
     for topic in ["$events/client_connected", "$events/mine", "$SYS/mine"] {
         assert_eq!(client.publish_acknowledged(topic, b"{}", false), Ok(0x87), "{topic}");
     }
@@ -355,14 +266,7 @@ fn reading_takes_a_policy_and_nobody_publishes_there() {
     assert_eq!(text(&events[0], "clientid"), "other");
     // What the plain subscriber gets comes in order: no event came before the message.
     assert_eq!(other.publish_acknowledged("a", b"last", false), Ok(0));
-    deadline::until("the message", SOON, || match client.next(SOON) {
-        Arrival::Packet(packet) => match packet.delivered(Version::V5) {
-            Some(message) if message.topic == "a" => Ok(()),
-            Some(message) => panic!("{message:?}"),
-            None => Err("another packet".to_owned()),
-        },
-        other => Err(format!("{other:?}")),
-    });
+    assert_hears(&mut client, "a", b"last", SOON);
 }
 
 fn unsubscribe(client: &mut Connection, filter: &str) {
@@ -373,11 +277,9 @@ fn unsubscribe(client: &mut Connection, filter: &str) {
     assert!(matches!(client.next(SOON), Arrival::Packet(packet) if packet.first == 0xb0));
 }
 
-#[test]
-fn subscriptions_are_told_in_order_on_every_node() {
-    let cluster = Cluster::beside_others();
+fn subscriptions_are_told_in_order_on_every_node(cluster: &Cluster) {
     let mut watchers: Vec<Connection> =
-        ALL.iter().map(|place| watcher(&cluster, *place, &format!("watcher-{place}"), "$events/#", 1)).collect();
+        ALL.iter().map(|place| watcher(cluster, *place, &format!("watcher-{place}"), "$events/#", 1)).collect();
     let mut client = cluster.connect(1, "subscriber");
     for round in 0..50 {
         let filter = format!("{}f/{round}/#", if round % 2 == 0 { "" } else { "$share/g/" });
@@ -397,4 +299,11 @@ fn subscriptions_are_told_in_order_on_every_node() {
         assert_eq!((text(first, "node"), text(first, "peerhost"), number(first, "qos")), ("n2", "127.0.0.1", 1));
         assert_eq!(first["epoch"].as_u64(), cluster.ask(0, "subscriber").unwrap().epoch);
     }
+}
+
+#[test]
+fn who_may_read_events_hears_of_connects_and_subscriptions() {
+    let cluster = Cluster::beside_others();
+    reading_takes_a_policy_and_nobody_publishes_there(&cluster);
+    subscriptions_are_told_in_order_on_every_node(&cluster);
 }

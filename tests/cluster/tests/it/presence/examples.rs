@@ -1,19 +1,19 @@
 //! The examples of `docs/concepts/presence.md`, run as their readers would run them: against three nodes that are killed
 //! and come back while clients come and go, and against a server that has forgotten.
 
+use crate::common::{Process, looked_up};
 use crate::storm::load::{self, Progress};
-use crate::storm::{one_for_each_partition, told::client_id, wait_until_all_are_gone};
+use crate::storm::{more_connects, one_for_each_partition, told::client_id, wait_until_all_are_gone};
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::ending::StopsThreads;
-use rollcall_test_cluster::http::basic;
 use rollcall_test_cluster::{Cluster, Options, binary, deadline, tools};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
@@ -33,7 +33,7 @@ fn example(name: &str) -> PathBuf {
 
 /// An example that runs: what it says on its way, and at its end.
 struct Reader {
-    process: Child,
+    process: Process,
     changes: Receiver<String>,
     so_far: Vec<String>,
     /// What ends it.
@@ -50,7 +50,7 @@ impl Reader {
         let (sender, changes) = channel();
         // Ends with the process.
         thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Reader { process, changes, so_far: Vec::new(), signal }
+        Reader { process: Process(process), changes, so_far: Vec::new(), signal }
     }
 
     /// Waits until it has said this.
@@ -66,33 +66,19 @@ impl Reader {
 
     /// Ends it, and gives the state that it prints.
     fn state(mut self) -> BTreeMap<String, Value> {
-        kill_process(Pid::from_child(&self.process), self.signal).unwrap();
-        let status = deadline::until("the example ends", SOON, || match self.process.try_wait() {
-            Ok(Some(status)) => Ok(status),
-            other => Err(format!("{other:?}")),
-        });
+        kill_process(Pid::from_child(&self.process.0), self.signal).unwrap();
+        let status = self.process.ended(SOON);
         assert!(status.success(), "{status}: {:?}", self.so_far);
-        let printed = std::io::read_to_string(self.process.stdout.take().unwrap()).unwrap();
+        let printed = std::io::read_to_string(self.process.0.stdout.take().unwrap()).unwrap();
         serde_json::from_str(&printed).unwrap_or_else(|error| panic!("{error}: {printed}"))
-    }
-}
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
     }
 }
 
 /// What the list says of every client on record: epoch, and whether it is online.
 fn listed(cluster: &Cluster, node: usize) -> BTreeMap<String, (u64, bool)> {
-    let authorization = basic(OPERATOR.0, OPERATOR.1);
     let (mut clients, mut cursor) = (BTreeMap::new(), String::new());
     loop {
-        let target = format!("/clients?limit=50{cursor}");
-        let response = cluster.request(node, "GET", &target, &[("Authorization", &authorization)]).unwrap();
-        assert_eq!(response.status, 200, "{}", response.text());
-        let page: Value = serde_json::from_slice(&response.body).unwrap();
+        let page = looked_up(cluster, node, &format!("/clients?limit=50{cursor}"));
         for client in page["clients"].as_array().unwrap() {
             let state = (client["epoch"].as_u64().unwrap(), client["online"].as_bool().unwrap());
             clients.insert(client["client_id"].as_str().unwrap().to_owned(), state);
@@ -104,22 +90,51 @@ fn listed(cluster: &Cluster, node: usize) -> BTreeMap<String, (u64, bool)> {
     }
 }
 
-/// Lets an example follow a cluster whose nodes die, one after the other, the one that it reads from among them; gives the
-/// state that it ends with, and what the list of the cluster says then. `online` is how it says that a client has come.
-fn followed_through_kills(
-    command: Command,
-    signal: Signal,
-    online: &str,
-) -> (BTreeMap<String, Value>, BTreeMap<String, (u64, bool)>) {
+/// What an example prints at its end of a client, its epoch, and whether it is online.
+type Prints = fn(&str, u64, bool) -> Value;
+
+/// The examples that can run here, each with what ends it and how it says that a client has come.
+fn runnable(folder: &Path) -> Vec<(Command, Signal, &'static str, Prints)> {
+    let mut examples = Vec::new();
+    if tools::available("the example in Python", PYTHON_NEED, tools::program("python3")) {
+        let prints: Prints = |_, epoch, online| json!([epoch, if online { "connected" } else { "disconnected" }]);
+        examples.push((python(), Signal::INT, "ID connected", prints));
+    }
+    if tools::available("the example in shell", BASH_NEED, has_bash_and_more()) {
+        let prints: Prints = |_, epoch, online| json!({ "epoch": epoch, "online": online });
+        examples.push((bash(), Signal::TERM, "\"ID\" true", prints));
+    }
+    if tools::available("the example in Go", "the Go toolchain", tools::program("go")) {
+        let (file, program) = (example("presence.go"), folder.join("presence"));
+        let file = file.to_str().unwrap();
+        tools::run("go", &["vet", file]).unwrap();
+        assert_eq!(String::from_utf8(tools::run("gofmt", &["-l", file]).unwrap().stdout).unwrap(), "");
+        tools::run("go", &["build", "-o", program.to_str().unwrap(), file]).unwrap();
+        let prints: Prints = |id, epoch, online| json!({ "client_id": id, "epoch": epoch, "online": online });
+        examples.push((Command::new(program), Signal::INT, "ID true", prints));
+    }
+    examples
+}
+
+/// Nodes die one after the other, the one that the examples read from among them.
+#[test]
+fn the_examples_follow_presence_through_kills_and_end_with_the_state_of_the_cluster() {
+    let text = std::fs::read_to_string(example("presence.py")).unwrap();
+    assert!(text.lines().filter(|line| !line.is_empty()).count() <= PYTHON_LINES_MAX);
+    let folder = tempfile::tempdir().unwrap();
+    let examples = runnable(folder.path());
     let options = Options::beside_others();
     let partitions = options.partitions;
     let mut cluster = Cluster::start(options);
     let http: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.http).collect();
     let mqtt: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
-    // Some were there before, and it has to know of them.
+    // Some were there before, and they have to know of them.
     let quoted = "was \"here\" before/é";
     let before: Vec<_> = (0..3).map(|node| cluster.connect(node, &format!("{quoted} {node}"))).collect();
-    let mut reader = Reader::start(command, signal, &http);
+    let readers: Vec<_> = examples
+        .into_iter()
+        .map(|(command, signal, comes, prints)| (Reader::start(command, signal, &http), comes, prints))
+        .collect();
     let progress = Progress::default();
     thread::scope(|scope| {
         let _stops = StopsThreads::by(|| progress.over.store(true, SeqCst));
@@ -129,20 +144,11 @@ fn followed_through_kills(
             scope.spawn(move || load::reconnect(mqtt, (first, step), CLIENTS, progress));
         }
         for round in 0..3 {
-            let more = |more: u64| {
-                let before = progress.connects.load(SeqCst);
-                deadline::until("clients come and go", GOES_ON_WITHIN, || {
-                    match progress.connects.load(SeqCst) - before {
-                        enough if enough >= more => Ok(()),
-                        fewer => Err(format!("{fewer} connects of {more}")),
-                    }
-                });
-            };
-            more(SHARE);
+            more_connects(&progress.connects, SHARE, GOES_ON_WITHIN);
             // Whoever follows one node after the other meets the death of each.
             let victim = if round == 1 { cluster.leader() } else { round };
             cluster.nodes[victim].kill();
-            more(SHARE / 5);
+            more_connects(&progress.connects, SHARE / 5, GOES_ON_WITHIN);
             cluster.nodes[victim].start();
             cluster.wait_node_ready(victim);
         }
@@ -151,14 +157,17 @@ fn followed_through_kills(
     // Each partition's events come in their order: behind these there is nothing more to come.
     let marks = one_for_each_partition(&cluster, 1, CLIENTS, partitions);
     let stay: Vec<_> = marks.iter().map(|mark| cluster.connect(1, &client_id(*mark))).collect();
-    for mark in &marks {
-        reader.until_it_says(&online.replace("ID", &client_id(*mark)), GOES_ON_WITHIN);
+    for (mut reader, comes, prints) in readers {
+        for mark in &marks {
+            reader.until_it_says(&comes.replace("ID", &client_id(*mark)), GOES_ON_WITHIN);
+        }
+        let listed = listed(&cluster, 2);
+        assert!(listed.len() >= before.len() + marks.len() + 50, "only {} clients came", listed.len());
+        let expected: BTreeMap<String, Value> =
+            listed.iter().map(|(id, (epoch, online))| (id.clone(), prints(id, *epoch, *online))).collect();
+        assert_eq!(reader.state(), expected);
     }
-    let listed = listed(&cluster, 2);
-    assert!(listed.len() >= before.len() + marks.len() + 50, "only {} clients came", listed.len());
-    let state = reader.state();
     drop((before, stay));
-    (state, listed)
 }
 
 fn python() -> Command {
@@ -178,50 +187,6 @@ const BASH_NEED: &str = "bash, curl and jq";
 
 fn has_bash_and_more() -> bool {
     ["bash", "curl", "jq"].iter().all(|name| tools::program(name))
-}
-
-#[test]
-fn thirty_lines_of_python_follow_presence_through_kills_and_end_with_the_state_of_the_cluster() {
-    let text = std::fs::read_to_string(example("presence.py")).unwrap();
-    assert!(text.lines().filter(|line| !line.is_empty()).count() <= PYTHON_LINES_MAX);
-    if !tools::available("the example in Python", PYTHON_NEED, tools::program("python3")) {
-        return;
-    }
-    let (state, listed) = followed_through_kills(python(), Signal::INT, "ID connected");
-    let word = |online| if online { "connected" } else { "disconnected" };
-    let listed: BTreeMap<String, Value> =
-        listed.into_iter().map(|(id, (epoch, online))| (id, json!([epoch, word(online)]))).collect();
-    assert_eq!(state, listed);
-}
-
-#[test]
-fn curl_follows_presence_through_kills_and_ends_with_the_state_of_the_cluster() {
-    if !tools::available("the example in shell", BASH_NEED, has_bash_and_more()) {
-        return;
-    }
-    let (state, listed) = followed_through_kills(bash(), Signal::TERM, "\"ID\" true");
-    let listed: BTreeMap<String, Value> =
-        listed.into_iter().map(|(id, (epoch, online))| (id, json!({ "epoch": epoch, "online": online }))).collect();
-    assert_eq!(state, listed);
-}
-
-#[test]
-fn the_example_in_go_is_vetted_and_follows_presence_through_kills_too() {
-    if !tools::available("the example in Go", "the Go toolchain", tools::program("go")) {
-        return;
-    }
-    let file = example("presence.go");
-    let file = file.to_str().unwrap();
-    tools::run("go", &["vet", file]).unwrap();
-    assert_eq!(String::from_utf8(tools::run("gofmt", &["-l", file]).unwrap().stdout).unwrap(), "");
-    let folder = tempfile::tempdir().unwrap();
-    let program = folder.path().join("presence");
-    tools::run("go", &["build", "-o", program.to_str().unwrap(), file]).unwrap();
-    let (state, listed) = followed_through_kills(Command::new(&program), Signal::INT, "ID true");
-    let told = |(id, (epoch, online)): (String, (u64, bool))| {
-        (id.clone(), json!({ "client_id": id, "epoch": epoch, "online": online }))
-    };
-    assert_eq!(state, listed.into_iter().map(told).collect());
 }
 
 /// Answers one request after the other with what stands here, and checks what was asked.

@@ -1,21 +1,19 @@
 //! Keep-alive: a client that falls silent is offline by one and a half times its keep-alive; others are left alone.
 
+use crate::common::ALL;
 use crate::presence::events::{events_until, number, text, watcher};
 use rollcall_test_cluster::mqtt::{Connection, Version, kind, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const ALL: [usize; 3] = [0, 1, 2];
 const SOON: Duration = Duration::from_secs(20);
 /// How much later than 1.5 times the keep-alive the end may come.
 const ACCURACY: Duration = Duration::from_secs(1);
 
 /// Over every transport and version.
-#[test]
-fn a_silent_client_is_offline_by_one_and_a_half_times_its_keep_alive() {
-    let cluster = Cluster::beside_others();
-    let mut watcher = watcher(&cluster, 0, "watcher", "$events/client_disconnected", 1);
+fn a_silent_client_is_offline_by_one_and_a_half_times_its_keep_alive(cluster: &Cluster) {
+    let mut watcher = watcher(cluster, 0, "watcher", "$events/client_disconnected", 1);
     let mut silent = Vec::new();
     for (number, version) in [Version::V31, Version::V311, Version::V5].into_iter().enumerate() {
         let connect = user_connect(version, &format!("silent-{number}")).keep_alive(2);
@@ -85,18 +83,23 @@ fn stays(cluster: &Cluster, place: usize, id: &str, say: fn(&mut Connection) -> 
     });
 }
 
-#[test]
-fn a_client_that_pings_or_publishes_stays_and_keep_alive_0_never_ends() {
-    let cluster = Cluster::beside_others();
+fn a_client_that_pings_or_publishes_stays_and_keep_alive_0_never_ends(cluster: &Cluster) {
     let mut without = cluster.connect_as(2, &user_connect(Version::V311, "without").keep_alive(0));
     let epoch = cluster.answer(1, "without").epoch;
     thread::scope(|scope| {
-        scope.spawn(|| stays(&cluster, 0, "pinging", Connection::ping));
+        scope.spawn(|| stays(cluster, 0, "pinging", Connection::ping));
         scope.spawn(|| {
-            stays(&cluster, 1, "publishing", |client| client.publish_acknowledged("beat", b"1", false).map(drop))
+            stays(cluster, 1, "publishing", |client| client.publish_acknowledged("beat", b"1", false).map(drop))
         });
     });
     without.ping().unwrap();
     let answer = cluster.answer(1, "without");
     assert_eq!((answer.online, answer.epoch), (true, epoch));
+}
+
+#[test]
+fn a_keep_alive_ends_silent_clients_only() {
+    let cluster = Cluster::beside_others();
+    a_silent_client_is_offline_by_one_and_a_half_times_its_keep_alive(&cluster);
+    a_client_that_pings_or_publishes_stays_and_keep_alive_0_never_ends(&cluster);
 }

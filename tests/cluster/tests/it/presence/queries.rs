@@ -1,5 +1,6 @@
 //! Larger questions: batches, lists, the rich form and long polls are right on every node, at any moment, or 503.
 
+use crate::common::{ALL, parsed};
 use rollcall_test_cluster::config::{OPERATOR, USER};
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::http::{Response, basic, post_json, request_within, status_target};
@@ -12,7 +13,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const ALL: [usize; 3] = [0, 1, 2];
 const SOON: Duration = Duration::from_secs(10);
 
 /// As one who may list everybody.
@@ -27,11 +27,6 @@ fn batch(to: SocketAddr, ids: &[String]) -> Result<Response, String> {
 
 fn http_of(cluster: &Cluster, place: usize) -> SocketAddr {
     cluster.nodes[place].addresses.http
-}
-
-fn parsed(response: &Response) -> Value {
-    assert_eq!(response.status, 200, "{response:?}");
-    serde_json::from_slice(&response.body).unwrap()
 }
 
 /// Who is online by one batch at one node, and where.
@@ -110,18 +105,16 @@ fn names(clients: &[Value]) -> Vec<&str> {
     clients.iter().map(|client| client["client_id"].as_str().unwrap()).collect()
 }
 
-#[test]
-fn pages_are_complete_and_without_doubles_while_clients_come_and_go() {
-    let cluster = Cluster::beside_others();
+fn pages_are_complete_and_without_doubles_while_clients_come_and_go(cluster: &Cluster) {
     let stable: BTreeSet<String> = (0..60).map(|number| format!("stay-{number}")).collect();
     let _devices: Vec<Connection> =
         stable.iter().enumerate().map(|(number, id)| cluster.connect(number % 3, id)).collect();
-    let addresses: Vec<SocketAddr> = ALL.iter().map(|place| http_of(&cluster, *place)).collect();
+    let addresses: Vec<SocketAddr> = ALL.iter().map(|place| http_of(cluster, *place)).collect();
     let over = AtomicBool::new(false);
     thread::scope(|scope| {
         let _stops = StopsThreads::by(|| over.store(true, Ordering::SeqCst));
         for place in ALL {
-            let (cluster, over) = (&cluster, &over);
+            let over = &over;
             scope.spawn(move || {
                 for number in 0_u32.. {
                     if over.load(Ordering::SeqCst) {
@@ -153,17 +146,15 @@ fn pages_are_complete_and_without_doubles_while_clients_come_and_go() {
     assert_eq!((foreign.status, foreign.text().contains("bad_cursor")), (400, true), "{foreign:?}");
 }
 
-#[test]
-fn the_rich_form_says_who_where_since_when_and_how_the_last_connection_ended() {
-    let mut cluster = Cluster::beside_others();
+fn the_rich_form_says_who_where_since_when_and_how_the_last_connection_ended(cluster: &mut Cluster) {
     let presence = |cluster: &Cluster, place: usize, id: &str| {
         parsed(&get(http_of(cluster, place), &format!("/clients/{id}/presence")).unwrap())
     };
-    let never = presence(&cluster, 0, "never");
+    let never = presence(cluster, 0, "never");
     assert_eq!((&never["online"], &never["epoch"], &never["since"]), (&json!(false), &Value::Null, &Value::Null));
     let device = cluster.connect(1, "VIN0000001");
     for place in ALL {
-        let answer = presence(&cluster, place, "VIN0000001");
+        let answer = presence(cluster, place, "VIN0000001");
         let told = (&answer["online"], &answer["node"], &answer["username"], &answer["protocol_version"]);
         assert_eq!(told, (&json!(true), &json!("n2"), &json!("user0"), &json!(5)), "{answer}");
         assert_eq!((&answer["keep_alive"], &answer["half_open_bound_ms"]), (&json!(300), &json!(450_000)));
@@ -171,21 +162,21 @@ fn the_rich_form_says_who_where_since_when_and_how_the_last_connection_ended() {
         assert_eq!((&answer["lease_ms"], &answer["last_disconnect"]), (&json!(lease), &Value::Null));
         assert!(answer["epoch"].as_u64() > Some(0) && answer["index"].as_u64() > Some(0), "{answer}");
     }
-    let connected = presence(&cluster, 0, "VIN0000001")["since"].as_u64().unwrap();
+    let connected = presence(cluster, 0, "VIN0000001")["since"].as_u64().unwrap();
     device.disconnect().unwrap();
     cluster.wait_online(&ALL, "VIN0000001", false, SOON);
-    let gone = presence(&cluster, 2, "VIN0000001");
+    let gone = presence(cluster, 2, "VIN0000001");
     assert_eq!((&gone["online"], &gone["node"]), (&json!(false), &Value::Null));
     assert_eq!(gone["last_disconnect"]["reason"], "normal");
     assert_eq!(gone["last_disconnect"]["at"], gone["since"]);
     assert!(gone["since"].as_u64().unwrap() >= connected);
 
     let _device = cluster.connect(2, "VIN0000001");
-    let back = presence(&cluster, 0, "VIN0000001");
+    let back = presence(cluster, 0, "VIN0000001");
     assert_eq!((&back["online"], &back["last_disconnect"]), (&json!(true), &gone["last_disconnect"]));
     cluster.nodes[2].kill();
     cluster.wait_online(&[0, 1], "VIN0000001", false, cluster.offline_within() + SOON);
-    assert_eq!(presence(&cluster, 0, "VIN0000001")["last_disconnect"]["reason"], "node_lost");
+    assert_eq!(presence(cluster, 0, "VIN0000001")["last_disconnect"]["reason"], "node_lost");
 }
 
 /// A long poll, on a thread of its own: the answer and how long it took.
@@ -328,4 +319,12 @@ fn a_batch_costs_as_much_as_its_ids_one_by_one_and_over_quota_nothing_is_answere
     // The share of another node is its own, and never nothing.
     assert_eq!(batch(http_of(&cluster, 1), &ids[..2]).unwrap().status, 200);
     deadline::until("answered again", SOON, || cluster.ask(0, &ids[0]));
+}
+
+/// The first counts all clients of a node, and the last kills one.
+#[test]
+fn lists_and_the_rich_form_tell_who_is_there() {
+    let mut cluster = Cluster::beside_others();
+    pages_are_complete_and_without_doubles_while_clients_come_and_go(&cluster);
+    the_rich_form_says_who_where_since_when_and_how_the_last_connection_ended(&mut cluster);
 }

@@ -1,9 +1,7 @@
 //! The times that people read are those of their clocks, whatever the cluster went through.
 
+use crate::common::looked_up;
 use rollcall_test_cluster::Cluster;
-use rollcall_test_cluster::config::OPERATOR;
-use rollcall_test_cluster::http::{basic, request};
-use serde_json::Value;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// By so much a time may be wrong.
@@ -14,10 +12,7 @@ fn now_ms() -> u64 {
 }
 
 fn since(cluster: &Cluster, place: usize, id: &str) -> u64 {
-    let authorization = [("Authorization", &*basic(OPERATOR.0, OPERATOR.1))];
-    let target = format!("/clients/{id}/presence");
-    let answer = request(cluster.nodes[place].addresses.http, "GET", &target, &authorization).unwrap();
-    let answer: Value = serde_json::from_slice(&answer.body).unwrap();
+    let answer = looked_up(cluster, place, &format!("/clients/{id}/presence"));
     answer["since"].as_u64().unwrap_or_else(|| panic!("{answer}"))
 }
 

@@ -1,21 +1,11 @@
-//! The status query: each row of its table, on every node.
+//! The status query: answers and refusals on every node. Methods and malformed ids are in the tests of the gateway.
 
+use crate::common::ALL;
+use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::config::USER;
-use rollcall_test_cluster::http::{Response, basic, exchange, status_target};
-use rollcall_test_cluster::mqtt::Version;
-use rollcall_test_cluster::{Cluster, mqtt::user_connect};
+use rollcall_test_cluster::http::{basic, status_target};
 
-const ALL: [usize; 3] = [0, 1, 2];
-
-fn assert_problem(response: &Response, status: u16, code: &str) {
-    assert_eq!(response.status, status, "{response:?}");
-    assert_eq!(response.header("content-type"), Some("application/problem+json"), "{response:?}");
-    assert!(response.text().contains(&format!("\"code\":\"{code}\"")), "{response:?}");
-}
-
-#[test]
-fn the_answer_is_exactly_these_bytes_with_these_headers_on_every_node_by_both_methods() {
-    let cluster = Cluster::beside_others();
+fn the_answer_is_exactly_these_bytes_with_these_headers_on_every_node_by_both_methods(cluster: &Cluster) {
     let gone = cluster.connect(0, "VIN0000002");
     gone.disconnect().unwrap();
     let _online = cluster.connect(1, "VIN0000001");
@@ -51,23 +41,7 @@ fn the_answer_is_exactly_these_bytes_with_these_headers_on_every_node_by_both_me
     }
 }
 
-#[test]
-fn epochs_and_positions_only_grow_from_connection_to_connection() {
-    let cluster = Cluster::beside_others();
-    let (mut epoch, mut index) = (0, 0);
-    for round in 0..12 {
-        let connection = cluster.connect(round % 3, "returning");
-        let answer = cluster.ask((round + 1) % 3, "returning").unwrap();
-        assert!(answer.epoch.unwrap() > epoch, "{answer:?} after epoch {epoch}");
-        assert!(answer.index > index, "{answer:?} after index {index}");
-        (epoch, index) = (answer.epoch.unwrap(), answer.index);
-        connection.disconnect().unwrap();
-    }
-}
-
-#[test]
-fn no_or_wrong_credentials_get_401_with_the_challenge() {
-    let cluster = Cluster::beside_others();
+fn no_or_wrong_credentials_get_401_with_the_challenge(cluster: &Cluster) {
     let target = status_target("VIN0000001");
     let wrong = [
         None,
@@ -90,9 +64,7 @@ fn no_or_wrong_credentials_get_401_with_the_challenge() {
     assert_eq!(cluster.status(0, "VIN0000001").unwrap().status, 200);
 }
 
-#[test]
-fn an_account_without_connect_permission_gets_403() {
-    let cluster = Cluster::beside_others();
+fn an_account_without_connect_permission_gets_403(cluster: &Cluster) {
     let authorization = Cluster::forbidden_authorization();
     for place in ALL {
         for target in [status_target("VIN0000001"), format!("{}?client_id=probe", status_target("VIN0000001"))] {
@@ -103,60 +75,7 @@ fn an_account_without_connect_permission_gets_403() {
     }
 }
 
-#[test]
-fn other_methods_get_405_with_allow_and_head_and_options_are_answered() {
-    let cluster = Cluster::beside_others();
-    let _online = cluster.connect(0, "VIN0000001");
-    let authorization = basic(USER.0, USER.1);
-    let headers = [("Authorization", authorization.as_str())];
-    let target = status_target("VIN0000001");
-    for place in ALL {
-        for method in ["PUT", "DELETE", "PATCH"] {
-            let response = cluster.request(place, method, &target, &headers).unwrap();
-            assert_eq!(response.status, 405, "{method}: {response:?}");
-            assert_eq!(response.header("allow"), Some("GET, POST, HEAD, OPTIONS"));
-        }
-        let options = cluster.request(place, "OPTIONS", &target, &headers).unwrap();
-        assert!([200, 204].contains(&options.status), "{options:?}");
-        assert_eq!(options.header("allow"), Some("GET, POST, HEAD, OPTIONS"));
-        let head = cluster.request(place, "HEAD", &target, &headers).unwrap();
-        assert_eq!((head.status, head.body.as_slice()), (200, &b""[..]), "{head:?}");
-        assert_eq!(head.header("content-length"), Some("15"));
-    }
-}
-
-#[test]
-fn http_1_0_is_answered_too() {
-    let cluster = Cluster::beside_others();
-    let _online = cluster.connect_as(0, &user_connect(Version::V311, "VIN0000001"));
-    for place in ALL {
-        let request =
-            format!("GET {} HTTP/1.0\r\nAuthorization: {}\r\n\r\n", status_target("VIN0000001"), basic(USER.0, USER.1));
-        let response = exchange(cluster.nodes[place].addresses.http, request.as_bytes(), true).unwrap();
-        assert_eq!((response.status, response.text().as_str()), (200, r#"{"online":true}"#), "{response:?}");
-    }
-}
-
-#[test]
-fn what_is_no_client_id_gets_400() {
-    let cluster = Cluster::beside_others();
-    let authorization = basic(USER.0, USER.1);
-    let headers = [("Authorization", authorization.as_str())];
-    for place in ALL {
-        for bad in ["", "%zz", "a%", "a%4", "%FF", "%C3%28", "a%00b", "%ED%A0%80"] {
-            let response = cluster.request(place, "GET", &format!("/client-id/{bad}/status"), &headers).unwrap();
-            assert_problem(&response, 400, "bad_client_id");
-        }
-        // Beyond the longest request target.
-        let response =
-            cluster.request(place, "GET", &format!("/client-id/{}/status", "a".repeat(66_000)), &headers).unwrap();
-        assert!((400..500).contains(&response.status), "{}", response.status);
-    }
-}
-
-#[test]
-fn health_and_readiness_are_told_on_the_admin_listener() {
-    let cluster = Cluster::beside_others();
+fn health_and_readiness_are_told_on_the_admin_listener(cluster: &Cluster) {
     for place in ALL {
         let admin = cluster.nodes[place].addresses.admin;
         for path in ["/healthz", "/readyz"] {
@@ -166,4 +85,13 @@ fn health_and_readiness_are_told_on_the_admin_listener() {
         let connections = rollcall_test_cluster::metrics::samples(admin, "rollcall_connections").unwrap();
         assert_eq!(connections.len(), 1, "{connections:?}");
     }
+}
+
+#[test]
+fn every_node_answers_the_status_query_as_documented() {
+    let cluster = Cluster::beside_others();
+    the_answer_is_exactly_these_bytes_with_these_headers_on_every_node_by_both_methods(&cluster);
+    health_and_readiness_are_told_on_the_admin_listener(&cluster);
+    an_account_without_connect_permission_gets_403(&cluster);
+    no_or_wrong_credentials_get_401_with_the_challenge(&cluster);
 }

@@ -1,34 +1,22 @@
 //! One client id, one owner: a newer connection displaces the older one, wherever both are.
 
-use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind, user_connect};
+use crate::common::{ALL, assert_closed};
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
 use std::{collections::BTreeMap, time::Duration};
 
-const ALL: [usize; 3] = [0, 1, 2];
 const SOON: Duration = Duration::from_secs(5);
+const TAKEN_OVER: u8 = 0x8e;
 const ROUNDS: usize = 200;
 
-/// The end of a displaced connection: v5 hears 0x8E first, v3 nothing.
-fn assert_displaced(connection: &mut Connection, version: Version) {
-    let packets = connection.to_the_end(SOON).unwrap();
-    if version == Version::V5 {
-        assert_eq!(packets.len(), 1, "MQTT-3.1.4-3: {packets:?}");
-        assert_eq!((packets[0].kind(), packets[0].body.first()), (kind::DISCONNECT, Some(&0x8e)), "{packets:?}");
-    } else {
-        assert_eq!(packets, [], "an MQTT 3 server sends no DISCONNECT");
-    }
-}
-
 /// At most one owner in the cluster, and the loser hears why.
-#[test]
-fn a_newer_connection_displaces_the_older_one_on_the_same_and_on_another_node() {
-    let cluster = Cluster::beside_others();
+fn a_newer_connection_displaces_the_older_one_on_the_same_and_on_another_node(cluster: &Cluster) {
     for version in [Version::V31, Version::V311, Version::V5] {
         for (old_place, new_place) in [(0, 0), (0, 1), (2, 0), (1, 2)] {
             let connect = user_connect(version, "contested");
             let mut old = cluster.connect_as(old_place, &connect);
             let mut new = cluster.connect_as(new_place, &connect);
-            assert_displaced(&mut old, version);
+            assert_closed(&mut old, TAKEN_OVER, SOON);
             cluster.assert_online(&ALL, "contested", true);
             new.ping().unwrap();
             assert_eq!(
@@ -41,9 +29,7 @@ fn a_newer_connection_displaces_the_older_one_on_the_same_and_on_another_node() 
 }
 
 /// No round wedges the id, and nobody is displaced but by a newer connection.
-#[test]
-fn two_hundred_takeovers_across_nodes_leave_one_owner_after_each() {
-    let cluster = Cluster::beside_others();
+fn two_hundred_takeovers_across_nodes_leave_one_owner_after_each(cluster: &Cluster) {
     let version_of = |round: usize| if round.is_multiple_of(2) { Version::V5 } else { Version::V311 };
     let mut epoch = 0;
     let mut held = cluster.connect_as(0, &user_connect(version_of(0), "wanderer"));
@@ -56,16 +42,14 @@ fn two_hundred_takeovers_across_nodes_leave_one_owner_after_each() {
         assert!(answer.epoch.unwrap() > epoch, "round {round}: {answer:?} after epoch {epoch}");
         epoch = answer.epoch.unwrap();
         let mut older = std::mem::replace(&mut held, newer);
-        assert_displaced(&mut older, version_of(round - 1));
+        assert_closed(&mut older, TAKEN_OVER, SOON);
     }
     held.ping().unwrap();
     cluster.assert_online(&ALL, "wanderer", true);
 }
 
 /// At once from several nodes; a client sees at most a delay, and exactly one stays.
-#[test]
-fn of_many_connections_at_once_exactly_one_stays_and_it_is_the_owner_on_record() {
-    let cluster = Cluster::beside_others();
+fn of_many_connections_at_once_exactly_one_stays_and_it_is_the_owner_on_record(cluster: &Cluster) {
     for round in 0..10 {
         let id = format!("rush-{round}");
         let mut connections: Vec<(usize, Option<Connection>)> = std::thread::scope(|scope| {
@@ -93,9 +77,7 @@ fn of_many_connections_at_once_exactly_one_stays_and_it_is_the_owner_on_record()
 }
 
 /// The late end of an old connection changes nothing for the new one.
-#[test]
-fn the_late_end_of_an_old_connection_does_not_end_the_new_one() {
-    let cluster = Cluster::beside_others();
+fn the_late_end_of_an_old_connection_does_not_end_the_new_one(cluster: &Cluster) {
     for round in 0..20 {
         let old = cluster.connect(round % 3, "reborn");
         let _new = cluster.connect((round + 1) % 3, "reborn");
@@ -144,4 +126,13 @@ fn what_a_newcomer_retains_and_says_comes_behind_the_will_of_the_connection_that
     let mut retained = BTreeMap::new();
     (0..DEVICES).for_each(|_| told(&mut later, &mut retained, SOON));
     assert_eq!(retained, online, "what is retained");
+}
+
+#[test]
+fn a_client_id_has_one_owner() {
+    let cluster = Cluster::beside_others();
+    a_newer_connection_displaces_the_older_one_on_the_same_and_on_another_node(&cluster);
+    two_hundred_takeovers_across_nodes_leave_one_owner_after_each(&cluster);
+    of_many_connections_at_once_exactly_one_stays_and_it_is_the_owner_on_record(&cluster);
+    the_late_end_of_an_old_connection_does_not_end_the_new_one(&cluster);
 }

@@ -3,6 +3,7 @@
 
 mod world;
 
+use crate::common::assert_closed;
 use crate::presence::events::{next_event, text, watcher};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
@@ -39,13 +40,6 @@ fn assert_code(outcome: Result<Connection, Refused>, (v5, v3): (u8, u8), version
         Err(other) => panic!("{what}: {other:?}"),
     };
     assert_eq!(code, if version == Version::V5 { v5 } else { v3 }, "{what} {version:?}");
-}
-
-/// The connection ends with this code, which only MQTT 5 can say.
-fn assert_closed(connection: &mut Connection, code: u8) {
-    let packets = connection.to_the_end(SOON).unwrap();
-    let said: Vec<u8> = packets.iter().filter(|packet| packet.kind() == 14).map(|packet| packet.body[0]).collect();
-    assert_eq!(said, if connection.version() == Version::V5 { vec![code] } else { vec![] });
 }
 
 fn event_of(events: &mut Connection, topic: &str, client_id: &str) -> Value {
@@ -160,7 +154,7 @@ fn every_authenticator_knows_its_own_and_refuses_what_does_not_hold() {
         connection.send(&auth_packet(0x18, &scram::last(USER.0, password, &challenge).unwrap())).unwrap();
         match ends {
             false => assert_eq!(exchanged(&mut connection).1, 0),
-            true => assert_closed(&mut connection, 0x87),
+            true => assert_closed(&mut connection, 0x87, SOON),
         }
     }
 }
@@ -210,13 +204,13 @@ fn a_device_is_known_by_its_certificate_and_ends_with_it() {
         let mut connected = just_in_time().unwrap();
         connected.ping().unwrap();
         state("REVOKED");
-        assert_closed(&mut connected, 0x87);
+        assert_closed(&mut connected, 0x87, SOON);
         assert_code(just_in_time(), BAD_CREDENTIALS, version, "x509, revoked");
     }
     let mut connected = world.connect_tls(Version::V5, "device-1", Some(&by_hand), (None, None)).unwrap();
     let authority = format!("certificate-authorities/{}", registered["id"].as_str().unwrap());
     world.call("PUT", &authority, &json!({"state": "INACTIVE"}));
-    assert_closed(&mut connected, 0x87);
+    assert_closed(&mut connected, 0x87, SOON);
     world.call("PUT", &authority, &json!({"state": "ACTIVE"}));
     world.call("PUT", &path, &json!({"state": "INACTIVE"}));
     let inactive = world.connect_tls(Version::V5, "device-1", Some(&by_hand), (None, None));
@@ -291,7 +285,7 @@ fn a_certificates_end_is_the_connections() {
         world.call("POST", "certificates", &json!({"certificate": device.certificate}));
         let mut connection = world.connect_tls(version, client_id, Some(&device), (None, None)).unwrap();
         connection.ping().unwrap();
-        assert_closed(&mut connection, 0x87);
+        assert_closed(&mut connection, 0x87, SOON);
         let event = event_of(&mut events, "$events/client_disconnected", client_id);
         assert_eq!(text(&event, "reason"), "authentication_expired");
     }
@@ -358,7 +352,7 @@ fn a_token_brings_rules_and_its_end_is_the_connections() {
             assert!(published(&format!("up/{client_id}"), &mut connection).unwrap() < 0x80);
             assert_eq!(published("up/other", &mut connection).unwrap(), 0x87);
         }
-        assert_closed(&mut connection, 0x87);
+        assert_closed(&mut connection, 0x87, SOON);
         let event = event_of(&mut events, "$events/client_disconnected", client_id);
         assert_eq!((text(&event, "reason"), text(&event, "username")), ("authentication_expired", "device-7"));
         assert_code(world.connect(version, client_id, (Some("x"), Some(&token))), BAD_CREDENTIALS, version, "over");

@@ -1,10 +1,11 @@
 //! One node with all authenticators, and all that is needed to convince it: certificates, a key set, an HTTP service.
 
 use super::{Issuer, SECRET};
+use crate::common::{call, json_of};
 use base64::Engine;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PublicKeyData};
-use rollcall_test_cluster::http::{self, basic};
+use rollcall_test_cluster::http;
 use rollcall_test_cluster::mqtt::{Connect, Connection, Identity, Refused, Version};
 use rollcall_test_cluster::{Cluster, Options, ports};
 use rollcall_test_cluster::{config::ADMIN, mqtt::user_connect};
@@ -154,21 +155,15 @@ client_certificate_optional = true
 
 impl World {
     pub(super) fn call(&self, method: &str, path: &str, body: &Value) -> Value {
-        let headers = [("Authorization", &*basic(ADMIN.0, ADMIN.1))];
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        let admin = self.cluster.nodes[0].addresses.admin;
-        let response = http::send_json(admin, method, &format!("/api/v1/{path}"), &headers, &body).unwrap();
+        let response = call(&self.cluster, (0, ADMIN), method, path, body);
         assert!(response.status < 300, "{method} {path}: {} {}", response.status, response.text());
         serde_json::from_str(&response.text()).unwrap_or(Value::Null)
     }
 
     /// Status and code of a call that is refused.
     pub(super) fn refused(&self, method: &str, path: &str) -> (u16, String) {
-        let headers = [("Authorization", &*basic(ADMIN.0, ADMIN.1))];
-        let admin = self.cluster.nodes[0].addresses.admin;
-        let response = http::send_json(admin, method, &format!("/api/v1/{path}"), &headers, "").unwrap();
-        let problem: Value = serde_json::from_str(&response.text()).unwrap();
-        (response.status, problem["code"].as_str().unwrap().to_owned())
+        let response = call(&self.cluster, (0, ADMIN), method, path, &Value::Null);
+        (response.status, json_of(&response)["code"].as_str().unwrap().to_owned())
     }
 
     pub(super) fn connect(
