@@ -77,6 +77,15 @@ pub(crate) const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// A follower has this long to take entries and sync them. openraft would give it one heartbeat's time, which a busy
 /// disk or a large entry needs at times; what is given up is sent again, and makes it later still.
 pub(crate) const APPEND_WITHIN: Duration = Duration::from_secs(2);
+/// Pauses between failed appends, in openraft's notation: always the same. Its default grows to a second, for which a node that
+/// is back would get heartbeats and no entries, and its queries would wait.
+pub(crate) const REPLICATION_BACKOFF: &str = "200ms 200ms 200ms";
+/// Longest time for which a failed append waits for a link, so that entries for a dead node are rarely read and encoded.
+pub(crate) const LINK_AWAITED: Duration = Duration::from_millis(800);
+/// How often it looks for that link.
+pub(crate) const LINK_LOOK_EVERY: Duration = Duration::from_millis(50);
+/// What a failed snapshot adds to the pause: each try copies the whole state.
+pub(crate) const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Most operations that wait for one partition on one node.
 pub(crate) const OPERATIONS_WAITING_MAX: usize = 65_536;
 /// Most batches merged into one log entry.

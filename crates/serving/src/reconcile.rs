@@ -76,7 +76,9 @@ async fn claims(replication: &Replication, owner: Owner, held: &[(ClientId, Epoc
     }
     // Partitions that are not answered from here: each socket is asked about.
     let name = groups.name_of(owner.node);
-    let elsewhere: Vec<_> = held.iter().filter(|(id, _)| !here.contains(&groups.partition_of(id))).collect();
+    let mut elsewhere: Vec<_> = held.iter().filter(|(id, _)| !here.contains(&groups.partition_of(id))).collect();
+    // In an order that a simulation can repeat.
+    elsewhere.sort_unstable();
     for some in elsewhere.chunks(QUESTIONS_AT_ONCE) {
         let answers = join_all(some.iter().map(|(id, _)| replication.presence().status(id.clone()))).await;
         for ((client_id, epoch), answer) in some.iter().zip(answers) {

@@ -2,7 +2,7 @@
 
 use crate::{
     clock::boot_time,
-    config::{COMMIT_WAIT_MS_MAX, GroupsConfig, READ_TRY},
+    config::{COMMIT_WAIT_MS_MAX, GroupsConfig, READ_TRY, REPLICATION_BACKOFF},
     groups::{
         network::{Network, Outbound},
         stores::{SavedTerm, StartRaft},
@@ -353,6 +353,7 @@ fn raft_config(config: &GroupsConfig) -> Result<openraft::Config, GroupError> {
         election_timeout_max: ms(config.election_max),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_every),
         max_in_snapshot_log_to_keep: snapshot_every / 10,
+        backoff: REPLICATION_BACKOFF.to_owned(),
         purge_batch_size: 1024,
         enable_pre_vote: Some(true),
         // A leader sends entries before its own disk has them. Back from a crash without them it would give their

@@ -3,7 +3,10 @@
 //! Every call is bounded: by the time openraft gives it, and entries by one of our own. The highest commit position ever sent is noted before it
 //! leaves: read points rest on it (`read_point`).
 
-use crate::{config::APPEND_WITHIN, payload};
+use crate::{
+    config::{APPEND_WITHIN, LINK_AWAITED, LINK_LOOK_EVERY, SNAPSHOT_RETRY_PAUSE},
+    payload,
+};
 use bytes::Bytes;
 use openraft::{
     AnyError, OptionalSend, RPCTypes,
@@ -124,6 +127,12 @@ impl PeerClient {
         payload::decode(&answer).map_err(|e| RPCError::Network(NetworkError::new(&e)))
     }
 
+    async fn reached(&self) {
+        while !self.mesh.is_reached(self.target) {
+            tokio::time::sleep(LINK_LOOK_EVERY).await;
+        }
+    }
+
     fn failure(&self, error: CallError, what: RPCTypes, ttl: Duration) -> RPCError<TypeConfig> {
         match error {
             CallError::Unreachable(_) => RPCError::Unreachable(Unreachable::new(&error)),
@@ -152,7 +161,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             ));
         }
         self.outbound.commit_sent.fetch_max(rpc.leader_commit.as_ref().map_or(0, |c| c.index), Ordering::SeqCst);
-        self.call(Kind::RaftAppend, self.lane, &rpc, RPCTypes::AppendEntries, within).await
+        let answer = self.call(Kind::RaftAppend, self.lane, &rpc, RPCTypes::AppendEntries, within).await;
+        if matches!(answer, Err(RPCError::Unreachable(_))) && !rpc.entries.is_empty() {
+            let _still_away = tokio::time::timeout(LINK_AWAITED, self.reached()).await;
+        }
+        answer
     }
 
     async fn vote(
@@ -191,7 +204,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             Bytes::from(snapshot.snapshot),
             SNAPSHOT_DEADLINE,
         );
+        let sending = async {
+            let answer = sending.await;
+            if answer.is_err() {
+                tokio::time::sleep(SNAPSHOT_RETRY_PAUSE).await;
+            }
+            answer
+        };
         let answer = tokio::select! {
+            biased;
             closed = cancel => return Err(StreamingError::Closed(closed)),
             answer = sending => answer,
         };

@@ -92,6 +92,19 @@ impl Faults {
                 (lasts, cut(world, &with, &rest, World::cut))
             }
             Fault::CutPair => (lasts, cut(world, &[node], &[other], World::cut)),
+            Fault::Congestion => {
+                let lease_ms = u64::from(plan.lease_ms);
+                let late = Cut::Delays(chance.between(lease_ms / 10, lease_ms / 5));
+                others.iter().for_each(|other| world.cut_one_way(*other, node, late));
+                let silence = move |world: &mut World| {
+                    world.others(node).into_iter().for_each(|other| world.cut_one_way(node, other, Cut::Drops))
+                };
+                self.repairs.push((world.elapsed() + lease_ms, Box::new(silence)));
+                (
+                    2 * lease_ms + lasts,
+                    Box::new(move |world| others.iter().for_each(|other| world.heal_between(node, *other))),
+                )
+            }
             Fault::BadNetwork => {
                 let (delay_min_us, usual) = (chance.between(100, 30_000), plan.weather);
                 world.weather(Weather {

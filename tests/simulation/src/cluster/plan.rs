@@ -23,9 +23,11 @@ pub enum Fault {
     CutParts,
     /// Two nodes do not reach each other, but all others.
     CutPair,
+    /// Packets to one node come late; after a lease, its own are lost.
+    Congestion,
     /// The network loses and delays much.
     BadNetwork,
-    /// A group gets another leader, or many one after the other.
+    /// A node hands over what it leads.
     Election,
     /// A node is stopped in order and started again.
     Drain,
@@ -34,13 +36,14 @@ pub enum Fault {
 }
 
 /// All kinds.
-const FAULTS: [Fault; 10] = [
+const FAULTS: [Fault; 11] = [
     Fault::Crash,
     Fault::CrashAll,
     Fault::Pause,
     Fault::CutNode,
     Fault::CutParts,
     Fault::CutPair,
+    Fault::Congestion,
     Fault::BadNetwork,
     Fault::Election,
     Fault::Drain,

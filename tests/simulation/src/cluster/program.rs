@@ -64,6 +64,7 @@ pub(super) async fn run(boot: Boot, changed_lease_ms: Option<u32>) {
     serving.run(&mut &*boot.seat, boot.seat.stop.clone()).await.unwrap();
     duties.cancel();
     replication.hand_leadership_over().await;
+    boot.seat.exited.store(true, Ordering::SeqCst);
 }
 
 #[async_trait]

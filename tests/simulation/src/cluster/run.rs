@@ -13,7 +13,7 @@ use crate::{
         facts::{Figures, Query},
         invariants::{Verdict, Violation, will_fires_once::FIRED_WITHIN_MS},
     },
-    world::{Pending, World, chance::Chance, journal::Journal},
+    world::{Pending, World, chance::Chance, journal::Journal, node::Node},
 };
 use rollcall_broker::BrokerConfig;
 use rollcall_contracts::{
@@ -37,6 +37,8 @@ const AGREE_WITHIN_MS: Ms = 4000;
 const DEAD_WITHIN_MS: Ms = 1000;
 /// What the death of a leader may add.
 const ELECTION_WITHIN_MS: Ms = 2000;
+/// Longest wait of a query during a planned stop: two tries, and less than an election.
+const HANDED_OVER_WITHIN_MS: Ms = 600;
 /// How often conditions and groups are looked at.
 const LOOK_MS: Ms = 25;
 /// Queries a second of each asker.
@@ -82,6 +84,16 @@ impl Outcome {
 /// Runs a plan, with a broken rule if one is given.
 #[must_use]
 pub fn run(plan: Plan, mutant: Option<Mutant>) -> Outcome {
+    run_script(plan, mutant, Run::phases)
+}
+
+/// Stops and starts one node after the other, in place of the plan's faults. No query may wait for an election.
+#[must_use]
+pub fn rolling_restart(plan: Plan) -> Outcome {
+    run_script(plan, None, Run::rolling_restart)
+}
+
+fn run_script(plan: Plan, mutant: Option<Mutant>, script: fn(&mut Run) -> Verdict) -> Outcome {
     SIMULATED.set(mutant);
     let (journal, changed_lease_ms) = (Journal::kept(), plan.changed_lease_ms);
     let program = move |boot| Box::pin(program::run(boot, changed_lease_ms)) as _;
@@ -89,8 +101,8 @@ pub fn run(plan: Plan, mutant: Option<Mutant>) -> Outcome {
     world.nodes.values_mut().zip(&plan.clock_rates_ppm).for_each(|(node, rate)| node.rate_ppm = *rate);
     let (devices, judge) = (Devices::new(&plan, journal.clone()), Judge::new(plan.partitions, journal));
     let chance = Chance::new(plan.seed, &[7]);
-    let mut run = Run { plan, world, judge, devices, chance, phase: Phase::Unsettled, asked: Vec::new() };
-    let failure = run.phases().err();
+    let mut run = Run { plan, world, judge, devices, chance, phase: Phase::Unsettled, dead: None, asked: Vec::new() };
+    let failure = script(&mut run).err();
     let Run { plan, world, judge, .. } = run;
     Outcome {
         plan,
@@ -108,7 +120,9 @@ enum Phase {
     Unsettled,
     /// Every query must be answered.
     Whole,
-    /// The same, and devices and askers hold still.
+    /// The same, promptly, by the nodes that are ready.
+    Rolling,
+    /// Every query must be answered, and devices and askers hold still.
     Quiet,
 }
 
@@ -121,6 +135,8 @@ struct Run {
     devices: Devices,
     chance: Chance,
     phase: Phase,
+    /// The node that has died for good.
+    dead: Option<NodeId>,
     /// Queries under way, and in which phase they were asked.
     asked: Vec<(Query, Phase, Answer)>,
 }
@@ -152,6 +168,26 @@ impl Run {
         self.within(WILL_S_MAX * 1000 + FIRED_WITHIN_MS, |run| run.judge.at_the_end(&run.world))
     }
 
+    fn rolling_restart(&mut self) -> Verdict {
+        self.all_serve()?;
+        self.world.weather(self.plan.weather);
+        self.phase = Phase::Rolling;
+        for node in 1..=self.plan.nodes {
+            self.pass(WHOLE_MS)?;
+            self.judge.note(&self.world, &format!("node {node} is stopped"));
+            self.asked.retain(|(query, ..)| query.node.0 != node);
+            self.world.node(node).seat().inspect(|seat| seat.stop.cancel());
+            self.within(SERVES_WITHIN_MS, |run| {
+                served(!run.world.runs(node), || format!("node {node} does not exit"))
+            })?;
+            self.judge.note(&self.world, &format!("node {node} has exited"));
+            self.pass(WHOLE_MS)?;
+            self.world.start(node);
+            self.all_serve()?;
+        }
+        Ok(())
+    }
+
     /// One node dies for good. Its clients are offline within the promised time, and the others serve.
     fn death(&mut self) -> Verdict {
         let node = self.chance.between(1, self.plan.nodes);
@@ -159,6 +195,7 @@ impl Run {
         let within_ms = self.plan.longest_lease_ms() + DEAD_WITHIN_MS + if leads { ELECTION_WITHIN_MS } else { 0 };
         self.judge.note(&self.world, &format!("node {node} dies for good"));
         self.world.crash(node);
+        self.dead = Some(NodeId(node));
         self.pass(within_ms)?;
         self.judge.node_is_dead(NodeId(node))?;
         self.all_serve()?;
@@ -182,6 +219,9 @@ impl Run {
         }
         for (query, phase, pending) in std::mem::take(&mut self.asked) {
             match pending.outcome() {
+                None if phase == Phase::Rolling && self.world.elapsed() > query.at_ms + HANDED_OVER_WITHIN_MS => {
+                    served(false, || format!("{query:?} waits"))?
+                }
                 None => self.asked.push((query, phase, pending)),
                 Some(Some(Ok(answer))) => self.judge.answered(&self.world, &query, &answer)?,
                 Some(refusal) => served(phase == Phase::Unsettled, || format!("{query:?} ends with {refusal:?}"))?,
@@ -206,6 +246,9 @@ impl Run {
     }
 
     fn ask(&mut self, node: u64, client_id: ClientId) {
+        if self.phase == Phase::Rolling && is_ready(self.world.node(node)).is_err() {
+            return;
+        }
         let query = self.judge.asked(&self.world, NodeId(node), client_id.clone());
         let pending = self.world.on(node, |node| async move { node.presence().status(client_id).await });
         self.asked.push((query, self.phase, pending));
@@ -221,13 +264,10 @@ impl Run {
         self.within(ANSWER_WITHIN_MS, |run| served(answered(run), || format!("no answer about {client_id}")))
     }
 
-    /// Waits until every node that runs is ready.
+    /// Waits until every node is ready.
     fn all_serve(&mut self) -> Verdict {
         self.within(SERVES_WITHIN_MS + 2 * self.plan.longest_lease_ms(), |run| {
-            run.world.nodes.values().filter(|node| node.runs()).try_for_each(|node| {
-                let reasons = node.member().map(|member| node.at_its_time(|| member.not_ready()));
-                served(reasons == Some(Vec::new()), || format!("node {} is not ready: {reasons:?}", node.id))
-            })
+            run.world.nodes.values().filter(|node| Some(node.id) != run.dead).try_for_each(is_ready)
         })
     }
 
@@ -251,4 +291,9 @@ impl Run {
 /// Where every group has a majority that hears each other, every node that runs serves connects and queries.
 fn served(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(("majority_serves", otherwise())) }
+}
+
+fn is_ready(node: &Node) -> Verdict {
+    let reasons = node.member().map(|member| node.at_its_time(|| member.not_ready()));
+    served(reasons == Some(Vec::new()), || format!("node {} is not ready: {reasons:?}", node.id))
 }

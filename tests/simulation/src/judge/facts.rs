@@ -104,6 +104,7 @@ pub(crate) struct Query {
     pub(crate) client_id: ClientId,
     pub(crate) partition: PartitionId,
     pub(crate) node: NodeId,
+    pub(crate) at_ms: u64,
     /// What anybody had been shown when it was asked.
     pub(crate) least: Least,
     /// The sockets on which the client was connected when it was asked.

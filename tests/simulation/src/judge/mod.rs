@@ -137,7 +137,7 @@ impl Judge {
     pub(crate) fn asked(&self, world: &World, node: NodeId, client_id: ClientId) -> Query {
         let partition = self.facts.partition_of(&client_id);
         let (least, held) = (self.reads.least(world, partition, &client_id), self.facts.held(world, &client_id));
-        Query { client_id, partition, node, least, held }
+        Query { client_id, partition, node, at_ms: world.elapsed(), least, held }
     }
 
     pub(crate) fn answered(&mut self, world: &World, query: &Query, answer: &StatusAnswer) -> Verdict {

@@ -31,6 +31,11 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(super) async fn run(boot: Boot, history: History, load: Arc<AtomicBool>) {
     let Some(replication) = boot.replication(&Connections::default()).await else { return };
     boot.seat.handler.get_or_init(|| Arc::new(Calls(Arc::clone(&replication))));
+    if boot.me == NodeId(1) {
+        // All vote: no controller runs that would make learners of the rest.
+        let all = boot.common.founding.members.iter().map(|member| member.id).collect();
+        let _made_before = replication.groups().cluster().handle().initialize(&all).await;
+    }
     boot.found(&replication).await;
     let incarnation = register(&boot, &replication).await;
     replication.presence().begin(Owner { node: boot.me, incarnation });

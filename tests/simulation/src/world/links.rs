@@ -30,7 +30,7 @@ pub(crate) struct Links {
 #[derive(Default)]
 struct Pending {
     last: u64,
-    waiting: BTreeMap<u64, oneshot::Sender<Result<Bytes, CallError>>>,
+    waiting: BTreeMap<(NodeId, u64), oneshot::Sender<Result<Bytes, CallError>>>,
     /// Peers of which the last call brought no answer.
     silent: BTreeSet<NodeId>,
 }
@@ -47,13 +47,13 @@ impl Links {
             let mut pending = self.pending.lock();
             pending.last += 1;
             let call = pending.last;
-            pending.waiting.insert(call, reply);
+            pending.waiting.insert((to, call), reply);
             call
         };
         self.network.send(Packet { from: self.me, to, call, body });
         let answer = timeout(deadline, answer).await;
         let mut pending = self.pending.lock();
-        pending.waiting.remove(&call);
+        pending.waiting.remove(&(to, call));
         let answer = match answer {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) | Err(_) => Err(CallError::Unknown("no answer in time".to_owned())),
@@ -65,8 +65,8 @@ impl Links {
         answer
     }
 
-    fn answered(&self, call: u64, answer: Result<Bytes, CallError>) {
-        if let Some(waiter) = self.pending.lock().waiting.remove(&call) {
+    fn answered(&self, from: NodeId, call: u64, answer: Result<Bytes, CallError>) {
+        if let Some(waiter) = self.pending.lock().waiting.remove(&(from, call)) {
             let _ = waiter.send(answer);
         }
     }
@@ -87,8 +87,12 @@ impl Links {
                 },
                 Some(_) = work.join_next() => continue,
             };
+            if let Body::Closed = body {
+                self.pending.lock().waiting.retain(|(to, _), _| *to != from);
+                continue;
+            }
             if let Body::Answer(answer) = body {
-                self.answered(call, answer);
+                self.answered(from, call, answer);
                 continue;
             }
             let Some(handler) = handler.get().cloned() else {
@@ -122,7 +126,7 @@ async fn handle(handler: &dyn PeerHandler, from: NodeId, body: Body) -> Option<R
         Body::Snapshot { group, head, data, deadline_ms } => {
             timeout(within(deadline_ms), handler.install_snapshot(from, group, head, data)).await.ok()
         }
-        Body::Answer(_) => None,
+        Body::Answer(_) | Body::Closed => None,
     }
 }
 

@@ -33,9 +33,21 @@ pub(crate) struct Packet {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
-    Call { kind: u32, group: u32, payload: Bytes, deadline_ms: u32 },
-    Snapshot { group: u32, head: Bytes, data: Bytes, deadline_ms: u32 },
+    Call {
+        kind: u32,
+        group: u32,
+        payload: Bytes,
+        deadline_ms: u32,
+    },
+    Snapshot {
+        group: u32,
+        head: Bytes,
+        data: Bytes,
+        deadline_ms: u32,
+    },
     Answer(Result<Bytes, CallError>),
+    /// The sender has closed its connections.
+    Closed,
 }
 
 impl Packet {
@@ -47,6 +59,7 @@ impl Packet {
         match &self.body {
             Body::Call { kind, group, payload, .. } => (0, kind, group, payload).hash(&mut hasher),
             Body::Snapshot { group, head, data, .. } => (1, group, head, data).hash(&mut hasher),
+            Body::Closed => {}
             Body::Answer(Ok(bytes)) => (2, bytes).hash(&mut hasher),
             Body::Answer(Err(error)) => (3, error.to_string()).hash(&mut hasher),
         }
@@ -133,6 +146,12 @@ impl Network {
     /// The node's process is gone.
     pub(crate) fn gone(&self, node: NodeId) {
         self.state.lock().inboxes.remove(&node);
+    }
+
+    /// The others learn that the node's process has exited, as they would not of a machine without power.
+    pub(crate) fn close(&self, from: NodeId) {
+        let peers: Vec<NodeId> = self.state.lock().inboxes.keys().copied().collect();
+        peers.into_iter().for_each(|to| self.send(Packet { from, to, call: 0, body: Body::Closed }));
     }
 
     pub(crate) fn send(&self, packet: Packet) {

@@ -79,6 +79,8 @@ pub(crate) struct Seat {
     pub(crate) member: OnceLock<Arc<Member>>,
     /// Clients can come in.
     pub(crate) serves: AtomicBool,
+    /// Its program has come to its end.
+    pub(crate) exited: AtomicBool,
     /// Its SIGTERM.
     pub(crate) stop: CancellationToken,
 }
@@ -148,6 +150,10 @@ impl Node {
         if let (None, Some(process)) = (self.stopped, &mut self.process) {
             let until = process.begun + Duration::from_millis(now_ms - process.begun_ms);
             process.run(now_ms, async move { sleep_until(until).await });
+            if process.seat.exited.load(Ordering::SeqCst) {
+                self.crash();
+                self.common.network.close(self.id);
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! The judge can say no: each rule that is broken on purpose is found within so many seeds, by an invariant that it concerns.
 
 use rollcall_contracts::mutants::Mutant;
-use rollcall_test_simulation::{Fault, Plan, run};
+use rollcall_test_simulation::{Fault, Plan, Weather, run};
 
 /// A broken rule must be found within so many seeds.
 const SEEDS_MAX: u64 = 30;
@@ -25,19 +25,28 @@ fn is_found_in(broken: Mutant, invariants: &[&str], made: impl Fn(&mut Plan)) {
     assert!(is_expected, "{broken:?} was found as another thing\n{}", outcome.report());
 }
 
+/// A small, busy cluster that meets one kind of fault.
+fn only(fault: Fault) -> impl Fn(&mut Plan) {
+    move |plan| {
+        (plan.nodes, plan.partitions, plan.lease_ms, plan.snapshot_every) = (3, 1, 1000, 20);
+        (plan.clients, plan.devices_per_client, plan.idle_ms_max, plan.stay_ms_max) = (3, 3, 500, 1000);
+        (plan.faults, plan.faults_ms, plan.fault_every_ms_max) = (vec![fault], 60_000, 6000);
+        plan.weather = Weather::FAIR;
+    }
+}
+
 #[test]
 fn a_node_that_ignores_its_lease_is_found() {
-    is_found_by(Mutant::LeaseIgnored, &["no_false_offline"]);
+    is_found_in(Mutant::LeaseIgnored, &["no_false_offline"], only(Fault::CutNode));
 }
 
 #[test]
 fn a_lease_counted_from_the_acknowledgement_is_found() {
-    // The margin hides it from a node that is never still: acknowledgements do not take that long.
+    // The margin hides it unless the last acknowledgement is late.
     is_found_in(Mutant::LeaseFromAcknowledgement, &["no_false_offline"], |plan| {
-        plan.faults = vec![Fault::Pause, Fault::CutNode, Fault::CutParts, Fault::BadNetwork];
-        plan.lease_ms = 1000;
-        plan.faults_ms = 40_000;
-        plan.fault_every_ms_max = 500;
+        only(Fault::Congestion)(plan);
+        (plan.lease_ms, plan.fault_every_ms_max) = (8000, 40_000);
+        plan.changed_lease_ms = None;
     });
 }
 
@@ -48,12 +57,15 @@ fn a_fence_before_the_node_fenced_itself_is_found() {
 
 #[test]
 fn a_new_leader_that_does_not_wait_is_found() {
-    is_found_by(Mutant::NewLeaderDoesNotWait, &["no_false_offline"]);
+    is_found_in(Mutant::NewLeaderDoesNotWait, &["no_false_offline"], |plan| {
+        only(Fault::CutNode)(plan);
+        plan.lease_ms = 3000;
+    });
 }
 
 #[test]
 fn heartbeats_acknowledged_by_a_deposed_leader_are_found() {
-    is_found_by(Mutant::HeartbeatsWithoutQuorum, &["no_false_offline"]);
+    is_found_in(Mutant::HeartbeatsWithoutQuorum, &["no_false_offline"], only(Fault::CutNode));
 }
 
 #[test]
@@ -68,7 +80,7 @@ fn status_read_without_a_read_point_is_found() {
 
 #[test]
 fn read_points_of_a_deposed_leader_are_found() {
-    is_found_by(Mutant::PointsWithoutQuorum, &["reads_are_linearizable"]);
+    is_found_in(Mutant::PointsWithoutQuorum, &["reads_are_linearizable"], only(Fault::CutNode));
 }
 
 #[test]
@@ -83,7 +95,7 @@ fn a_release_before_the_close_is_found() {
 
 #[test]
 fn a_close_before_the_release_of_a_client_that_has_left_is_found() {
-    is_found_by(Mutant::CloseBeforeRelease, &["will_fires_once"]);
+    is_found_in(Mutant::CloseBeforeRelease, &["will_fires_once"], only(Fault::Election));
 }
 
 #[test]
@@ -94,19 +106,14 @@ fn a_displaced_connection_that_does_not_hang_up_is_found() {
 #[test]
 fn a_displaced_owner_that_is_not_asked_is_found() {
     is_found_in(Mutant::DisplacedNotAsked, &["no_false_offline"], |plan| {
-        plan.faults = vec![Fault::CutNode, Fault::CutParts];
-        plan.devices_per_client = 3;
-        plan.stay_ms_max = 500;
+        only(Fault::CutNode)(plan);
+        plan.lease_ms = 5000;
     });
 }
 
 #[test]
 fn a_silent_node_that_is_acknowledged_at_once_is_found() {
-    is_found_in(Mutant::SilentAcknowledged, &["no_false_offline"], |plan| {
-        plan.faults = vec![Fault::Pause, Fault::CutNode, Fault::Election];
-        plan.fault_every_ms_max = 700;
-        plan.faults_ms = 40_000;
-    });
+    is_found_in(Mutant::SilentAcknowledged, &["no_false_offline"], only(Fault::Pause));
 }
 
 #[test]
@@ -136,9 +143,10 @@ fn a_feed_read_twice_is_found() {
 
 #[test]
 fn an_entry_left_out_at_a_restore_is_found() {
-    is_found_by(
+    is_found_in(
         Mutant::EntrySkippedAtRestore,
         &["replicas_agree", "acknowledged_claim_is_not_lost", "reads_are_linearizable", "events_follow_the_log"],
+        only(Fault::Crash),
     );
 }
 

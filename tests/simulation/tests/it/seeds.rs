@@ -1,9 +1,9 @@
 //! A short campaign. `cargo xtask simulate` runs more.
 
-use rollcall_test_simulation::{Plan, campaign, run};
+use rollcall_test_simulation::{Plan, Weather, campaign, rolling_restart, run};
 
 /// Seeds of the short campaign.
-const SEEDS: u64 = 16;
+const SEEDS: u64 = 24;
 /// Seeds that are run twice.
 const TWICE: [u64; 2] = [7, 1007];
 
@@ -29,4 +29,23 @@ fn a_seed_goes_the_same_way_each_time_and_another_seed_another_way() {
         })
         .collect();
     assert!(hashes.iter().all(|hash| hashes.iter().filter(|other| *other == hash).count() == 1), "{hashes:x?}");
+}
+
+#[test]
+fn no_query_waits_for_an_election_while_five_nodes_are_restarted_in_turn() {
+    for seed in 0..2 {
+        let weather = Weather { delay_max_us: 20_000, ..Weather::FAIR };
+        let outcome = rolling_restart(Plan {
+            nodes: 5,
+            replicas: 3,
+            partitions: 6,
+            clients: 12,
+            lease_ms: 5000,
+            changed_lease_ms: None,
+            snapshot_every: 5000,
+            weather,
+            ..Plan::new(seed)
+        });
+        assert!(outcome.failure.is_none(), "{}", outcome.report());
+    }
 }

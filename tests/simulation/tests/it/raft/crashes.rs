@@ -134,3 +134,18 @@ fn a_leader_that_stops_as_planned_has_a_successor_before_it_ends() {
         world.conclude();
     }
 }
+
+#[test]
+fn a_follower_that_comes_back_gets_its_entries_soon_however_long_it_was_away() {
+    let mut world = World::new(&Setting::three(29));
+    let leader = world.elected(0, &[]);
+    let follower = leader % 3 + 1;
+    for away_ms in [3000, 3250, 3500, 3750] {
+        world.crash(follower);
+        world.claimed(leader, "meanwhile");
+        world.run(away_ms);
+        world.start(follower);
+        world.until("it has the claim", 450, |world| world.applied(follower, 0) == world.applied(leader, 0));
+        world.run(1000);
+    }
+}
