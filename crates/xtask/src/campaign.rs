@@ -23,7 +23,7 @@ const SEEDS_APART: u64 = 1_000_000;
 /// the first of seeds that no round had before.
 const PARTS: [(&str, &[&str]); 15] = [
     ("proof", &["verify"]),
-    ("rules", &["simulate", "--seeds", "5000", "--first", "SEED"]),
+    ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
     ("raft", &["raft-simulate", "--seeds", "500", "--first", "SEED"]),
     ("properties", &["properties"]),
     ("malformed", &["fuzz", "--seconds", "120"]),

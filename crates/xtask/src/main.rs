@@ -39,6 +39,9 @@ enum Command {
         /// Run only the steps whose name starts so.
         #[arg(long)]
         only: Option<String>,
+        /// Build and lint all, but run only the tests of this folder and of the architecture: `crates/broker`.
+        #[arg(long = "crate", value_name = "FOLDER", value_parser = crate_folder)]
+        folder: Option<String>,
         /// Show where the time goes: of each package while it builds, and of the slowest tests.
         #[arg(long)]
         timings: bool,
@@ -62,7 +65,7 @@ enum Command {
         #[arg(long, value_delimiter = ',')]
         only: Vec<String>,
     },
-    /// Run the rules under faults that seeds decide, `tests/simulation`.
+    /// Run whole members under faults that seeds decide, `tests/simulation`.
     Simulate {
         /// How many seeds.
         #[arg(long, default_value_t = 2000)]
@@ -202,8 +205,9 @@ enum Command {
 
 fn main() -> ExitCode {
     let (steps, must_not_write) = match Arguments::parse().command {
-        Command::Verify { only, timings } => {
-            let steps = if timings { plan::with_timings(plan::verify()) } else { plan::verify() };
+        Command::Verify { only, folder, timings } => {
+            let steps = folder.map_or_else(plan::verify, plan::verify_crate);
+            let steps = if timings { plan::with_timings(steps) } else { steps };
             (chosen(steps, only.as_deref()), true)
         }
         Command::Fix { only } => (chosen(plan::fix(), only.as_deref()), false),
@@ -258,6 +262,11 @@ fn from_earlier(revision: Option<&str>, plan: fn(&std::path::Path) -> Vec<Step>)
 
 fn watched(seconds: u64, timings: bool, line: &[std::ffi::OsString]) -> ExitCode {
     let Some((program, arguments)) = line.split_first() else { return ExitCode::from(2) };
+    if let (Ok(wanted), Ok(folder)) = (std::env::var(plan::TESTED_CRATE), std::env::current_dir())
+        && !plan::is_tested(&folder, &wanted)
+    {
+        return ExitCode::SUCCESS;
+    }
     let mut command = std::process::Command::new(program);
     command.args(arguments);
     let (mut out, mut complaints) = (std::io::stdout(), std::io::stderr());
@@ -268,6 +277,14 @@ fn watched(seconds: u64, timings: bool, line: &[std::ffi::OsString]) -> ExitCode
             ExitCode::FAILURE
         }
     }
+}
+
+/// A misspelt folder would match no test, and pass.
+fn crate_folder(named: &str) -> Result<String, String> {
+    let folder = std::fs::canonicalize(named)
+        .ok()
+        .filter(|folder| folder.join("src").is_dir() && folder.join("Cargo.toml").is_file());
+    folder.map(|folder| folder.display().to_string()).ok_or_else(|| "there is no crate in this folder".to_owned())
 }
 
 fn chosen(steps: Vec<Step>, only: Option<&str>) -> Vec<Step> {

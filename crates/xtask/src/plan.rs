@@ -74,6 +74,24 @@ pub(crate) fn verify() -> Vec<Step> {
     ]
 }
 
+/// Names the one crate whose test programs run. Naming it to cargo would change the features, and compile the libraries again.
+pub(crate) const TESTED_CRATE: &str = "XTASK_TESTED_CRATE";
+
+/// A first look at a change in one crate.
+pub(crate) fn verify_crate(folder: String) -> Vec<Step> {
+    let mut steps = verify();
+    steps.retain(|step| matches!(step.name, "format" | "build" | "tests"));
+    if let Some(tests) = steps.last_mut() {
+        tests.environment.push((TESTED_CRATE, folder));
+    }
+    steps
+}
+
+/// Whether the test programs in this folder run, where one crate is wanted.
+pub(crate) fn is_tested(folder: &Path, wanted: &str) -> bool {
+    folder == Path::new(wanted) || folder.ends_with("tests/architecture")
+}
+
 /// The same steps, which tell where their time goes: cargo writes a page on the packages, and each test program ends with its
 /// slowest tests.
 pub(crate) fn with_timings(mut steps: Vec<Step>) -> Vec<Step> {
