@@ -214,7 +214,7 @@ impl LeaseManager {
         Some((grant, rates.collect::<Option<_>>()?))
     }
 
-    /// Whose grants are over, and whether all of an earlier leader's are; and that promise 10 holds.
+    /// Whose grants are over, and whether all of an earlier leader's are; and that the quota is never exceeded.
     fn look_at_grants(&self, leading: &mut Leading, alive: &[(NodeId, Incarnation)], now: BootTime, lease_ms: u32) {
         let longest = LeaseTerms::new(lease_ms).unwrap_or(self.configured);
         let all_seen_out = now.since(leading.began) > longest.retire_after_ms();

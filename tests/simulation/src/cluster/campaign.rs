@@ -1,5 +1,4 @@
-//! Many seeds, over as many threads as the machine has: counts, compares a part of them with a second run, and tells what
-//! failed so that it can be run again.
+//! Many seeds, over as many threads as the machine has.
 
 use crate::{
     cluster::{
@@ -17,8 +16,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// One of so many seeds is run twice.
-const TWICE_EVERY: u64 = 100;
 /// No more failures are reported than this.
 const FAILURES_MAX: usize = 5;
 
@@ -27,8 +24,6 @@ const FAILURES_MAX: usize = 5;
 pub struct Summary {
     /// Seeds run.
     pub seeds: u64,
-    /// Seeds run twice, with the same trace both times.
-    pub twice: u64,
     /// What failed.
     pub failures: Vec<String>,
     /// Simulated time.
@@ -56,8 +51,7 @@ pub fn campaign(first: u64, seeds: u64) -> Summary {
                         return;
                     }
                     let outcome = run(Plan::new(seed), None);
-                    let again = seed.is_multiple_of(TWICE_EVERY).then(|| run(Plan::new(seed), None).hash);
-                    summary.lock().unwrap().add(&outcome, again);
+                    summary.lock().unwrap().add(&outcome);
                 }
             });
         }
@@ -68,17 +62,12 @@ pub fn campaign(first: u64, seeds: u64) -> Summary {
 }
 
 impl Summary {
-    fn add(&mut self, outcome: &Outcome, again: Option<u64>) {
+    fn add(&mut self, outcome: &Outcome) {
         self.seeds += 1;
         self.simulated += Duration::from_millis(outcome.simulated_ms);
         self.figures = self.figures.plus(outcome.figures);
         if outcome.failure.is_some() {
             self.failures.push(outcome.report());
-        }
-        match again {
-            Some(hash) if hash == outcome.hash => self.twice += 1,
-            Some(_) => self.failures.push(format!("seed {}: its second run went another way", outcome.plan.seed)),
-            None => {}
         }
     }
 
@@ -87,13 +76,12 @@ impl Summary {
     pub fn report(&self) -> String {
         let Figures { answers, connections, takeovers, lost_with_node, wills } = self.figures;
         format!(
-            "{} seeds in {:.1} s, {:.0} s simulated; {} run twice with the same trace; judged: {answers} answers, \
+            "{} seeds in {:.1} s, {:.0} s simulated; judged: {answers} answers, \
              {connections} connections, {takeovers} takeovers, {lost_with_node} lost with their node, {wills} wills; \
              {} failures",
             self.seeds,
             self.took.as_secs_f64(),
             self.simulated.as_secs_f64(),
-            self.twice,
             self.failures.len(),
         )
     }

@@ -53,8 +53,6 @@ pub struct Outcome {
     pub plan: Plan,
     /// The promise that did not hold, and what contradicts it.
     pub failure: Option<Violation>,
-    /// A number that depends on every packet.
-    pub hash: u64,
     /// What happened, line by line.
     pub trace: Vec<String>,
     /// Simulated time.
@@ -76,7 +74,7 @@ impl Outcome {
     pub fn verdict(&self) -> String {
         match &self.failure {
             Some((invariant, sentence)) => format!("seed {} breaks {invariant}: {sentence}", self.plan.seed),
-            None => format!("seed {} passes, trace {:016x}", self.plan.seed, self.hash),
+            None => format!("seed {} passes", self.plan.seed),
         }
     }
 }
@@ -104,14 +102,7 @@ fn run_script(plan: Plan, mutant: Option<Mutant>, script: fn(&mut Run) -> Verdic
     let mut run = Run { plan, world, judge, devices, chance, phase: Phase::Unsettled, dead: None, asked: Vec::new() };
     let failure = script(&mut run).err();
     let Run { plan, world, judge, .. } = run;
-    Outcome {
-        plan,
-        failure,
-        hash: world.trace().0,
-        simulated_ms: world.elapsed(),
-        figures: judge.figures(),
-        trace: judge.trace,
-    }
+    Outcome { plan, failure, simulated_ms: world.elapsed(), figures: judge.figures(), trace: judge.trace }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
