@@ -8,10 +8,7 @@
 //! Stopping goes the other way, clients first.
 
 use crate::{
-    access::{
-        accounts::{self},
-        authenticators::{self},
-    },
+    access::{accounts, authenticators::Authenticators},
     config::Config,
     errors::StartError,
     ignored_settings,
@@ -91,7 +88,8 @@ impl Node {
         // What is wrong in the settings ends the start before the node becomes a member.
         settings::lease_terms(&config)?;
         let directory = DataDirectory::open(&config.node.data_dir)?;
-        authenticators::check(&config.auth)?;
+        let mut authenticators = Authenticators::of(&config.auth)?;
+        let key_sets = std::mem::take(&mut authenticators.fetched);
         let certificates = settings::certificates(&config)?;
 
         let (parts, for_gateway) = (Arc::default(), Arc::default());
@@ -117,7 +115,7 @@ impl Node {
             for_gateway,
         };
         let mut run = JoinSet::new();
-        run.spawn(startup.run(methods, stop.clone()));
+        run.spawn(startup.run(authenticators, methods, stop.clone()));
         let mut upkeep = JoinSet::new();
         upkeep.spawn(async {
             loop {
@@ -125,6 +123,9 @@ impl Node {
                 metrics_text::upkeep();
             }
         });
+        for keys in key_sets {
+            upkeep.spawn(async move { keys.keep().await });
+        }
         Ok(Node { gateway, mesh, leaving, stop, run, upkeep, _mesh_certificates: mesh_certificates })
     }
 
@@ -162,6 +163,7 @@ impl Node {
 impl Startup {
     async fn run(
         self,
+        authenticators: Authenticators,
         methods: Vec<Arc<dyn EnhancedAuthenticator>>,
         stop: CancellationToken,
     ) -> Result<(), StartError> {
@@ -179,7 +181,8 @@ impl Startup {
         self.mesh.set_peers(peers.map(|member| (member.id, member.addresses.mesh.clone())).collect());
 
         let (config, introduction) = (&self.config, &introducing.introduction);
-        let joined = Joined { config, founding: &founding, introduction, mesh: &self.mesh, store, methods };
+        let joined =
+            Joined { config, founding: &founding, introduction, mesh: &self.mesh, store, authenticators, methods };
         let mut upkeep = JoinSet::new();
         let parts = Parts::build(joined, &mut upkeep).await?;
         let parts = self.parts.get_or_init(|| parts);

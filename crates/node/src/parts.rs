@@ -35,6 +35,7 @@ pub(crate) struct Joined<'a> {
     pub(crate) introduction: &'a Introduction,
     pub(crate) mesh: &'a Arc<Mesh>,
     pub(crate) store: Arc<Store>,
+    pub(crate) authenticators: Authenticators,
     /// Methods of enhanced authentication beside those of the configuration.
     pub(crate) methods: Vec<Arc<dyn EnhancedAuthenticator>>,
 }
@@ -52,9 +53,9 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// What the authenticators need in the background goes into `upkeep`.
+    /// The task that publishes certificate events goes into `upkeep`.
     pub(crate) async fn build(joined: Joined<'_>, upkeep: &mut JoinSet<()>) -> Result<Parts, StartError> {
-        let Joined { config, founding, introduction, mesh, store, methods } = joined;
+        let Joined { config, founding, introduction, mesh, store, authenticators, methods } = joined;
         let (me, member) = (introduction.node, settings::member(config, introduction)?);
         let connections = Connections::default();
         let (topology, groups) = (rollcall_serving::topology(founding), settings::groups(config, founding));
@@ -64,10 +65,7 @@ impl Parts {
 
         let accounts = Arc::new(ReplicatedAccounts::new(replication.clone(), settings::allow_by_default(config)));
         let (devices, device_events) = ReplicatedDevices::new(replication.clone(), config.node.name.clone());
-        let Authenticators { chain, shown, fetched } = Authenticators::of(&config.auth, &devices)?;
-        for keys in fetched {
-            upkeep.spawn(async move { keys.keep().await });
-        }
+        let (chain, shown) = authenticators.chain(&config.auth, &devices);
         let secret = config.cluster.secret.as_ref().map(|secret| secret.reveal().to_owned());
         let admission = Admission::new(settings::admission(config), accounts.clone());
         let admission = Arc::new(admission.with_chain(chain).with_cluster_secret(secret).with_lease(gate.clone()));

@@ -36,35 +36,47 @@ pub(crate) fn offered(
 /// The authenticators, and what has to run for them.
 #[derive(Default)]
 pub(crate) struct Authenticators {
-    /// In their order.
-    pub(crate) chain: Vec<Link>,
-    /// The same to be shown, with the methods of enhanced authentication.
-    pub(crate) shown: Vec<ConfiguredAuthenticator>,
+    /// For each that the configuration names, unless it needs the cluster state.
+    read: Vec<Option<Arc<dyn Authenticator>>>,
     /// Key sets to be kept.
     pub(crate) fetched: Vec<Arc<FetchedKeys>>,
 }
 
 impl Authenticators {
     /// Those that the configuration names. The metrics recorder must be installed before.
-    pub(crate) fn of(auth: &AuthConfig, devices: &Arc<ReplicatedDevices>) -> Result<Self, StartError> {
+    pub(crate) fn of(auth: &AuthConfig) -> Result<Self, StartError> {
         let mut all = Authenticators::default();
         for named in &auth.authenticators {
             let asked: Option<Arc<dyn Authenticator>> = match named {
-                config::Authenticator::Users | config::Authenticator::Scram => None,
+                config::Authenticator::Users | config::Authenticator::Scram | config::Authenticator::X509 => None,
                 config::Authenticator::Jwt => Some(Arc::new(in_section("auth.jwt", jwt(&auth.jwt))?)),
                 config::Authenticator::Http => Some(Arc::new(in_section("auth.http", http(&auth.http))?)),
-                config::Authenticator::X509 => Some(Arc::new(x509(&auth.x509, devices))),
                 config::Authenticator::Jwks => Some(Arc::new(in_section("auth.jwks", all.jwks(&auth.jwks))?)),
             };
-            all.shown.push(ConfiguredAuthenticator { name: named.name(), kind: named.kind(), asked: asked.clone() });
-            match (named, asked) {
-                // Asked by its name, in AUTH packets.
-                (config::Authenticator::Scram, _) => {}
-                (_, Some(other)) => all.chain.push(Link::other(other)),
-                (_, None) => all.chain.push(Link::users()),
-            }
+            all.read.push(asked);
         }
         Ok(all)
+    }
+
+    /// All of them in their order; and the same to be shown, with the methods of enhanced authentication.
+    pub(crate) fn chain(
+        self,
+        auth: &AuthConfig,
+        devices: &Arc<ReplicatedDevices>,
+    ) -> (Vec<Link>, Vec<ConfiguredAuthenticator>) {
+        let (mut chain, mut shown) = (Vec::new(), Vec::new());
+        for (named, read) in auth.authenticators.iter().zip(self.read) {
+            let asked = match named {
+                config::Authenticator::X509 => Some(Arc::new(x509(&auth.x509, devices)) as _),
+                _ => read,
+            };
+            shown.push(ConfiguredAuthenticator { name: named.name(), kind: named.kind(), asked: asked.clone() });
+            // SCRAM is asked by its name, in AUTH packets.
+            if *named != config::Authenticator::Scram {
+                chain.push(asked.map_or_else(Link::users, Link::other));
+            }
+        }
+        (chain, shown)
     }
 
     fn jwks(&mut self, jwks: &JwksConfig) -> Result<Jwt, Problem> {
@@ -91,12 +103,7 @@ impl Authenticators {
 /// # Errors
 /// With the first that cannot.
 pub(crate) fn check(auth: &AuthConfig) -> Result<(), StartError> {
-    auth.authenticators.iter().try_for_each(|named| match named {
-        config::Authenticator::Users | config::Authenticator::Scram | config::Authenticator::X509 => Ok(()),
-        config::Authenticator::Jwt => in_section("auth.jwt", jwt(&auth.jwt)).map(drop),
-        config::Authenticator::Http => in_section("auth.http", http(&auth.http)).map(drop),
-        config::Authenticator::Jwks => in_section("auth.jwks", Authenticators::default().jwks(&auth.jwks)).map(drop),
-    })
+    Authenticators::of(auth).map(drop)
 }
 
 /// What is wrong in a section, and what to set.

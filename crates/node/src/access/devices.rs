@@ -17,7 +17,7 @@ const REGISTER_WITHIN: Duration = Duration::from_secs(3);
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 /// Most certificates that are being registered at a time; more are asked to retry.
 const REGISTERING_MAX: usize = 256;
-/// Most events on their way to the broker: one for each CONNECT that can be under way.
+/// Most events on their way to the broker; more are dropped.
 const EVENTS_WAITING_MAX: usize = 8192;
 
 /// [`DeviceRegistry`] over the replica of the cluster group.
@@ -133,7 +133,7 @@ impl DeviceRegistry for ReplicatedDevices {
             device: device.clone(),
         };
         if self.events.try_send(event).is_err() {
-            tracing::warn!(client_id, "too many certificate events wait; this one is dropped");
+            metrics::counter!("rollcall_messages_dropped_total", "reason" => "events_full").increment(1);
         }
     }
 }
