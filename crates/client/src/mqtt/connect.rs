@@ -20,7 +20,7 @@ pub struct Will {
 /// A CONNECT.
 #[derive(Clone, Debug)]
 pub struct Connect {
-    /// Version, which says name and level.
+    /// The form of the packet. Name and level do not follow a later change.
     pub version: Version,
     /// Protocol name.
     pub name: Vec<u8>,

@@ -58,11 +58,9 @@ fn wrong_credentials_and_a_missing_permission_are_refused_with_the_code_of_the_v
     assert_eq!(refusal(&wrong(Version::V5)), 0x86);
     assert!([4, 5].contains(&refusal(&wrong(Version::V311))));
 
-    let mut forbidden = user_connect(Version::V5, "intruder");
-    (forbidden.username, forbidden.password) = (Some(FORBIDDEN_USER.0.into()), Some(FORBIDDEN_USER.1.into()));
-    assert_eq!(refusal(&forbidden), 0x87);
-    forbidden.version = Version::V311;
-    assert_eq!(refusal(&forbidden), 5);
+    let forbidden = |version| user_connect(version, "intruder").account(Some(FORBIDDEN_USER.0), Some(FORBIDDEN_USER.1));
+    assert_eq!(refusal(&forbidden(Version::V5)), 0x87);
+    assert_eq!(refusal(&forbidden(Version::V311)), 5);
 
     let mut anonymous = user_connect(Version::V5, "intruder");
     (anonymous.username, anonymous.password) = (None, None);
