@@ -43,6 +43,7 @@ pub use events::session::{EVENTS_ROOT, SessionEnded, SessionEvent, SubscriptionC
 pub use health::{LeaseGate, LogLevel, Readiness, ReadinessReport};
 pub use membership::{LeaveError, MemberView, Membership, PartitionView};
 pub use mesh::{CallError, PeerCall, PeerHandler, PeerLinks};
+pub use messages::inboxes::{Fetched, InboxError, InboxLog, Proposed, Room};
 pub use messages::interests::{
     GROUP_MEMBERS_NAMED_MAX, INTERESTS_PER_PAGE_MAX, Interest, InterestAt, InterestPage, InterestQuestion,
     InterestedMember, Interests,

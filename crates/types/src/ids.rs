@@ -42,7 +42,34 @@ number! {
     OperationNumber(u64)
 }
 
-/// One Raft group: the cluster group, or the group of a partition.
+number! {
+    /// A group of inboxes. Group *i* lives and moves with partition *i*.
+    InboxGroup(u16)
+}
+
+impl InboxGroup {
+    /// Most groups of a cluster. A message is written once to each group that wants it.
+    pub const COUNT_MAX: u16 = 16;
+
+    /// The groups of a cluster with so many partitions.
+    pub fn all(partitions: u16) -> impl Iterator<Item = InboxGroup> {
+        (0..partitions.min(Self::COUNT_MAX)).map(InboxGroup)
+    }
+
+    /// The group that has the inboxes of a partition's clients.
+    #[must_use]
+    pub fn of(partition: PartitionId) -> InboxGroup {
+        InboxGroup(partition.0 % Self::COUNT_MAX)
+    }
+
+    /// The partition whose nodes hold its replicas.
+    #[must_use]
+    pub fn placed_with(self) -> PartitionId {
+        PartitionId(self.0)
+    }
+}
+
+/// One Raft group: the cluster group, the group of a partition, or an inbox group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct GroupId(pub u32);
 
@@ -56,7 +83,23 @@ impl GroupId {
         GroupId(u32::from(partition.0) + 1)
     }
 
-    /// The partition of this group; `None` for the cluster group.
+    /// Beyond the ids of all partitions.
+    const FIRST_OF_INBOXES: u32 = 100_000;
+
+    /// The id of an inbox group.
+    #[must_use]
+    pub fn inboxes(group: InboxGroup) -> GroupId {
+        GroupId(Self::FIRST_OF_INBOXES + u32::from(group.0))
+    }
+
+    /// The inbox group that this is; `None` for any other.
+    #[must_use]
+    pub fn as_inboxes(self) -> Option<InboxGroup> {
+        let number = u16::try_from(self.0.checked_sub(Self::FIRST_OF_INBOXES)?).ok()?;
+        (number < InboxGroup::COUNT_MAX).then_some(InboxGroup(number))
+    }
+
+    /// The partition of this group; `None` for any other.
     #[must_use]
     pub fn as_partition(self) -> Option<PartitionId> {
         self.0.checked_sub(1).and_then(|p| u16::try_from(p).ok()).map(PartitionId)
@@ -65,9 +108,10 @@ impl GroupId {
 
 impl fmt::Display for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.as_partition() {
-            None => f.write_str("cluster"),
-            Some(p) => write!(f, "partition-{p}"),
+        match (self.as_partition(), self.as_inboxes()) {
+            (None, None) => f.write_str("cluster"),
+            (None, Some(group)) => write!(f, "inboxes-{group}"),
+            (Some(p), _) => write!(f, "partition-{p}"),
         }
     }
 }

@@ -18,8 +18,8 @@ mod topic;
 pub use client::{CLIENT_ID_BYTES_MAX, ClientId, ClientIdError, Protocol, partition_of};
 pub use home::Home;
 pub use ids::{
-    BackupId, Epoch, FeedPosition, GroupId, Incarnation, LogIndex, NodeId, NodeName, OperationNumber, Owner,
-    PartitionId,
+    BackupId, Epoch, FeedPosition, GroupId, InboxGroup, Incarnation, LogIndex, NodeId, NodeName, OperationNumber,
+    Owner, PartitionId,
 };
 pub use message::{Message, MessageProperties, QoS, Will};
 pub use real_time::RealTime;

@@ -1,5 +1,6 @@
 //! What the broker asks of other nodes and of the store of retained messages.
 
+pub(crate) mod inboxes;
 pub(crate) mod interests;
 pub(crate) mod publish;
 pub(crate) mod retained_store;

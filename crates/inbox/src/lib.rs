@@ -1,0 +1,25 @@
+//! The replicated rules of one inbox group: persistent sessions, their subscriptions, and which messages wait for them.
+//!
+//! 1. An inbox is a numbered list of messages in the group's log. Its reader says how far it has come.
+//! 2. What a node says for a client names the connection. It counts only until the group hears of a later one.
+//! 3. What goes from one log into another is taken: one entry holds the messages and moves the bookmark.
+//!
+//! What does not belong here: payloads (the state has their places in the log), Raft, clocks, MQTT packets.
+//!
+//! Start reading at `command.rs`, then `state.rs`.
+#![forbid(unsafe_code)]
+
+mod command;
+mod outcome;
+mod query;
+mod state;
+
+pub use command::{
+    Attach, Attachment, Batch, Choice, Command, Direct, Housekeeping, Import, InboxLimits, Operation, Progress,
+    Publish, Recipients, RetainedBookmark, Source, Step, Subscription, Take,
+};
+pub use outcome::{Attached, EndedSession, Outcome, Queued, StepOutcome, UNREPORTED_MAX};
+pub use query::{
+    Answer, Ask, Changed, Counts, FilterUse, Item, Member, Page, Place, Query, Reader, Route, RouteChanges, SessionView,
+};
+pub use state::InboxState;
