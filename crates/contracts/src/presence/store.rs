@@ -88,6 +88,9 @@ pub struct ClaimGranted {
     pub epoch: Epoch,
     /// The online claim it displaced.
     pub displaced: Option<Displaced>,
+    /// The epoch with which the session began: 0 for one from before the inbox groups, or from a backup. `None` until they
+    /// are founded.
+    pub session: Option<Epoch>,
 }
 
 /// Where a claim belongs, and what a replica here says of it.

@@ -296,7 +296,7 @@ fn answer(queued: Queued, outcome: Outcome) -> Option<Queued> {
     match queued {
         Queued::Claim(details, reply, _) => {
             let result = match outcome {
-                Outcome::Claimed { epoch, displaced } => Ok(ClaimGranted { epoch, displaced }),
+                Outcome::Claimed { epoch, displaced } => Ok(ClaimGranted { epoch, displaced, session: None }),
                 Outcome::ClaimedAndGone | Outcome::Ended { .. } | Outcome::NotCurrent | Outcome::Changed => {
                     Err(ClaimError::Displaced)
                 }

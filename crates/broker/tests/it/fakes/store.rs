@@ -108,7 +108,7 @@ impl PresenceStore for FakeStore {
         abandoned.1 = true;
         match *self.refuse.lock().unwrap() {
             Some(error) => Err(error),
-            None => Ok(ClaimGranted { epoch, displaced: *self.displaced.lock().unwrap() }),
+            None => Ok(ClaimGranted { epoch, displaced: *self.displaced.lock().unwrap(), session: None }),
         }
     }
 
