@@ -8,20 +8,22 @@ pub const FORMAT_VERSION: u8 = 1;
 pub const FEED_FORMAT_VERSION: u8 = 2;
 /// The newest version of the snapshot of a partition, which holds them. Each is written under the oldest version that can
 /// say it, from [`FEED_FORMAT_VERSION`] on.
-pub const PARTITION_FORMAT_VERSION: u8 = 5;
+pub const PARTITION_FORMAT_VERSION: u8 = 6;
 /// The newest version of commands of a partition, batches of them and their outcomes. One is written under the oldest
 /// version that can say it ([`rollcall_presence::PartitionCommand::format_version`]): those that came first have version 1
 /// for ever.
-pub const COMMAND_FORMAT_VERSION: u8 = 5;
+pub const COMMAND_FORMAT_VERSION: u8 = 6;
 /// The version of entries of a partition, their outcomes and its snapshot, where they refer to a backup. An earlier program
 /// must refuse these: it would take what it knows of them for the whole, and go on with another state than the others.
 pub const BACKUP_FORMAT_VERSION: u8 = 3;
 /// The newest version of changes of the cluster, their outcomes, and the snapshot of the cluster group. Each is written
 /// under the oldest version that can say it.
-pub const CLUSTER_FORMAT_VERSION: u8 = 5;
+pub const CLUSTER_FORMAT_VERSION: u8 = 6;
 /// The version of a snapshot of the cluster group that holds access rules but no backup.
 pub const ACCESS_FORMAT_VERSION: u8 = 2;
 
+/// The version that brought inbox groups: of their founding, of all that they store, and of what partitions keep for them.
+pub const INBOX_FORMAT_VERSION: u8 = 6;
 /// The version of snapshots that record how far real time is ahead, and of what notes it.
 pub const REAL_TIME_FORMAT_VERSION: u8 = 5;
 /// The version of a snapshot of the cluster group that records what all go by when they judge who is alive.
