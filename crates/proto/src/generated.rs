@@ -472,6 +472,16 @@ pub enum Kind {
     Restore = 61,
     /// Whom the receiver reaches by links of its own. The question is empty, the answer a ReachReply.
     Reach = 52,
+    /// ProposeRequest with a step (postcard, versioned), to the leader of an inbox group.
+    InboxPropose = 70,
+    /// A question about inboxes (postcard, versioned), to the leader of their group.
+    InboxRead = 71,
+    /// Which filters the sessions of an inbox group have (postcard, versioned), to a node with a replica.
+    InboxRoutes = 72,
+    /// How far the receiver has followed the filters of inbox groups (postcard, versioned).
+    InboxRoutesKnown = 73,
+    /// The messages that a snapshot of an inbox group needs (postcard, versioned), to a node with a replica.
+    InboxPull = 74,
 }
 impl Kind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -506,6 +516,11 @@ impl Kind {
             Self::State => "KIND_STATE",
             Self::Restore => "KIND_RESTORE",
             Self::Reach => "KIND_REACH",
+            Self::InboxPropose => "KIND_INBOX_PROPOSE",
+            Self::InboxRead => "KIND_INBOX_READ",
+            Self::InboxRoutes => "KIND_INBOX_ROUTES",
+            Self::InboxRoutesKnown => "KIND_INBOX_ROUTES_KNOWN",
+            Self::InboxPull => "KIND_INBOX_PULL",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -537,6 +552,11 @@ impl Kind {
             "KIND_STATE" => Some(Self::State),
             "KIND_RESTORE" => Some(Self::Restore),
             "KIND_REACH" => Some(Self::Reach),
+            "KIND_INBOX_PROPOSE" => Some(Self::InboxPropose),
+            "KIND_INBOX_READ" => Some(Self::InboxRead),
+            "KIND_INBOX_ROUTES" => Some(Self::InboxRoutes),
+            "KIND_INBOX_ROUTES_KNOWN" => Some(Self::InboxRoutesKnown),
+            "KIND_INBOX_PULL" => Some(Self::InboxPull),
             _ => None,
         }
     }

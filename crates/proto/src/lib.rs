@@ -70,6 +70,11 @@ mod tests {
             (52, Kind::Reach),
             (60, Kind::State),
             (61, Kind::Restore),
+            (70, Kind::InboxPropose),
+            (71, Kind::InboxRead),
+            (72, Kind::InboxRoutes),
+            (73, Kind::InboxRoutesKnown),
+            (74, Kind::InboxPull),
         ];
         for (number, kind) in known {
             assert_eq!(kind.number(), number);

@@ -1,5 +1,6 @@
 //! Timings and bounds of the groups.
 
+use rollcall_inbox::InboxLimits;
 use rollcall_presence::{FEED_AGE_MS_MAX_DEFAULT, FEED_ENTRIES_MAX_DEFAULT, PartitionLimits};
 use rollcall_retained::RetainedLimits;
 use std::time::Duration;
@@ -26,6 +27,8 @@ pub struct GroupsConfig {
     pub feed_entries_max: u32,
     /// Bounds of one partition's retained messages.
     pub retained: RetainedLimits,
+    /// Bounds of one inbox group. Those of the group's leader count, for all replicas.
+    pub inbox_limits: InboxLimits,
     /// The newest format version of changes that this node writes, even where all members read a newer one.
     pub format_version_max: u8,
     /// Nobody is served or asked about before a backup is restored.
@@ -44,6 +47,7 @@ impl Default for GroupsConfig {
             snapshot_every: 5_000,
             feed_entries_max: FEED_ENTRIES_MAX_DEFAULT,
             retained: RetainedLimits::default(),
+            inbox_limits: INBOX_LIMITS_AT_FIRST,
             format_version_max: u8::MAX,
             await_restore: false,
         }
@@ -54,6 +58,9 @@ impl Default for GroupsConfig {
 /// replicated state. Its leader changes them by the log.
 pub const FEED_AT_FIRST: PartitionLimits =
     PartitionLimits { feed_entries_max: FEED_ENTRIES_MAX_DEFAULT, feed_age_ms_max: FEED_AGE_MS_MAX_DEFAULT };
+/// Bounds of an inbox group as its log begins: the same on all nodes. Its first entry brings those of its leader.
+pub(crate) const INBOX_LIMITS_AT_FIRST: InboxLimits =
+    InboxLimits { messages: 1000, bytes: 16 << 20, group_bytes: 256 << 20 };
 /// How long the entries stay for which a feed was given more room than is configured, in milliseconds: so long may a reader
 /// take to come to them.
 pub(crate) const FEED_ROOM_KEPT_MS: u64 = 600_000;

@@ -15,6 +15,7 @@ mod clock;
 mod config;
 mod feeds;
 mod groups;
+mod inboxes;
 pub mod metrics;
 pub mod payload;
 mod reads;

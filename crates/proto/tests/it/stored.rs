@@ -61,7 +61,12 @@ fn kinds() -> Vec<Kind> {
             | Kind::Relayed
             | Kind::Reach
             | Kind::State
-            | Kind::Restore => {}
+            | Kind::Restore
+            | Kind::InboxPropose
+            | Kind::InboxRead
+            | Kind::InboxRoutes
+            | Kind::InboxRoutesKnown
+            | Kind::InboxPull => {}
         }
     }
     all
@@ -100,6 +105,7 @@ fn frames_of_version_1_are_read_and_written_as_ever() {
         ("frame-request-questions", 30..=30),
         ("frame-request-relay", 50..=52),
         ("frame-request-backup", 60..=61),
+        ("frame-request-inboxes", 70..=74),
     ] {
         let calls = calls(numbers);
         let calls: Vec<_> = calls.iter().map(|(what, frame)| (what.as_str(), frame.clone())).collect();

@@ -1,0 +1,1 @@
+//! The inboxes of persistent sessions in the logs of the inbox groups.
