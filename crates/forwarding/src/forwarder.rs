@@ -16,7 +16,7 @@ use rollcall_contracts::{Announced, FanOut, NodeDelivery, PeerPublisher, Pending
 use rollcall_mesh::{Mesh, NotQueued, OutgoingStreams, Sent, StreamOpening, Taken};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
 use rollcall_routing::Strategy;
-use rollcall_types::{ClientId, Home, Incarnation, Message, NodeId};
+use rollcall_types::{ClientId, Home, InboxGroup, Incarnation, LogIndex, Message, NodeId, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -207,15 +207,15 @@ impl Forwarder {
 }
 
 impl RouteBoard for Forwarder {
-    fn route_added(&self, filter: &str) {
+    fn route_added(&self, filter: &str, _: bool) {
         self.announce_change(|own| own.add(filter));
     }
 
-    fn route_removed(&self, filter: &str) {
+    fn route_removed(&self, filter: &str, _: bool) {
         self.announce_change(|own| own.remove(filter));
     }
 
-    fn members(&self, group: &str, count: u32, away: bool) {
+    fn members(&self, group: &str, count: u32, away: bool, _: u32) {
         self.announce_change(|own| {
             self.routes.remote.write().set_own(group, count, away);
             own.set_members(group, count, away)
@@ -224,6 +224,10 @@ impl RouteBoard for Forwarder {
 
     fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
         self.routes.own.lock().following(prefix, after, most)
+    }
+
+    fn inbox_routes_known(&self, _: InboxGroup, _: LogIndex) -> Announced {
+        Box::pin(std::future::ready(false))
     }
 
     fn announce(&self) -> Option<Announced> {
@@ -251,7 +255,7 @@ impl RouteBoard for Forwarder {
 }
 
 impl PeerPublisher for Forwarder {
-    fn spread(&self, topic: &str, client_hash: u64) -> FanOut {
+    fn spread(&self, topic: &str, _: QoS, client_hash: u64) -> FanOut {
         // Looked at first: what comes between is looked at again.
         let view = Some(self.routes.view());
         FanOut { view, ..self.routes.remote.read().spread(topic, client_hash) }
@@ -264,6 +268,14 @@ impl PeerPublisher for Forwarder {
 
     fn choose_again(&self, unserved: &Unserved) -> Option<Home> {
         self.routes.remote.read().choose_again(unserved)
+    }
+
+    fn has_connected_member(&self, _: &str) -> bool {
+        false
+    }
+
+    fn inbox_routes_pending(&self) -> Option<Announced> {
+        None
     }
 
     fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>) {
@@ -282,7 +294,7 @@ impl PeerPublisher for Forwarder {
         if self.concerns_nobody(&spread) {
             return PendingAcks::none().queued();
         }
-        let FanOut { here, peers, view } = spread;
+        let FanOut { here, peers, view, .. } = spread;
         let Some(items) = Items::of(&message) else { return PendingAcks::none().queued() };
         let mut sent = Vec::with_capacity(peers.len());
         let mut without_room = Vec::new();

@@ -104,15 +104,15 @@ impl Node {
     }
 
     fn receivers(&self, topic: &str) -> Vec<NodeId> {
-        self.forwarder.spread(topic, 0).peers.into_iter().map(|(node, _)| node).collect()
+        self.forwarder.spread(topic, QoS::AtLeastOnce, 0).peers.into_iter().map(|(node, _)| node).collect()
     }
 
     /// Subscribes, and waits until the others know.
     async fn announces(&self, filter: &str) {
         if filter == GROUP {
-            self.forwarder.members(filter, 1, false);
+            self.forwarder.members(filter, 1, false, 0);
         } else {
-            self.forwarder.route_added(filter);
+            self.forwarder.route_added(filter, false);
         }
         let known = self.forwarder.announce().expect("there are others");
         assert!(within(known).await);
@@ -120,7 +120,7 @@ impl Node {
 
     async fn publishes(&self, topic: &str) -> Vec<Unserved> {
         let PendingAcks { taken, .. } =
-            self.forwarder.clone().publish(message(topic), self.forwarder.spread(topic, 0)).await;
+            self.forwarder.clone().publish(message(topic), self.forwarder.spread(topic, QoS::AtLeastOnce, 0)).await;
         within(taken).await
     }
 
@@ -182,14 +182,14 @@ async fn what_is_announced_is_known_everywhere_and_nothing_else_crosses() {
         assert_eq!(other.publishes("b").await, []);
     }
     assert_eq!(nodes[0].came(), vec![("a/b".to_owned(), NodeDelivery::plain()); 2]);
-    nodes[0].forwarder.route_removed("a/+");
+    nodes[0].forwarder.route_removed("a/+", false);
     until(|| nodes[1..].iter().all(|other| other.receivers("a/b").is_empty())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_that_comes_to_want_a_message_while_it_is_queued_gets_it() {
     let nodes = cluster(2).await;
-    let decided = nodes[0].forwarder.spread("a", 0);
+    let decided = nodes[0].forwarder.spread("a", QoS::AtLeastOnce, 0);
     assert_eq!(decided.peers, []);
     nodes[1].announces("a").await;
     let charge = nodes[0].forwarder.clone().publish(message("a"), decided.clone()).await;
@@ -262,7 +262,8 @@ async fn what_a_node_was_chosen_for_comes_back_when_it_dies() {
     let nodes = cluster(2).await;
     nodes[1].announces(GROUP).await;
     nodes[1].mesh.shutdown().await;
-    let charge = nodes[0].forwarder.clone().publish(message("s"), nodes[0].forwarder.spread("s", 0)).await;
+    let charge =
+        nodes[0].forwarder.clone().publish(message("s"), nodes[0].forwarder.spread("s", QoS::AtLeastOnce, 0)).await;
     assert_eq!(charge.nodes, 1);
     let mut taken = charge.taken;
     assert!(futures_util::poll!(&mut taken).is_pending(), "it may still take it");

@@ -114,7 +114,7 @@ impl RemoteRoutes {
                     part.groups.push(group.clone());
                     part.client_hash = client_hash;
                 }
-                None => {}
+                Some(Home::Inboxes(_)) | None => {}
             }
         }
         for node in interested.unannounced {
@@ -123,7 +123,7 @@ impl RemoteRoutes {
             let part = peers.entry(node).or_insert_with(NodeDelivery::plain);
             (part.except, part.client_hash) = (Some(except), client_hash);
         }
-        FanOut { here, peers: peers.into_iter().collect(), view: None }
+        FanOut { here, peers: peers.into_iter().collect(), inboxes: Vec::new(), view: None }
     }
 
     /// The nodes whose plain subscribers want a message.

@@ -217,20 +217,14 @@ impl PeerRoutes {
     /// Chooses a node for a shared group among those with members that were not tried for this message.
     #[must_use]
     pub fn choose(&self, group: &str, strategy: Strategy, draw: Draw, tried: &BTreeSet<Home>) -> Option<Home> {
-        let node = |home: &Home| match home {
-            Home::Here => self.me,
-            Home::Peer(node) => *node,
-        };
+        let node = |home: &Home| name_of(*home, self.me);
         self.groups.get(group)?.choose_ranked(strategy, draw, tried, node)
     }
 
     /// The node whose members of a shared group get all that is about one client; `me` is this node.
     #[must_use]
     pub fn keeper(&self, group: &str, of: Affinity, me: NodeId) -> Option<Home> {
-        let name = |home: &Home| match home {
-            Home::Here => me.0,
-            Home::Peer(node) => node.0,
-        };
+        let name = |home: &Home| name_of(*home, me);
         self.groups.get(group)?.keeper(of, name)
     }
 
@@ -286,5 +280,14 @@ impl PeerRoutes {
             self.set_members(&text, Home::Peer(node), Members::default());
             self.table.remove_all(&Interest { node, group: Some(text) });
         }
+    }
+}
+
+/// What all nodes call a home.
+fn name_of(home: Home, me: NodeId) -> u64 {
+    match home {
+        Home::Here => me.0,
+        Home::Peer(node) => node.0,
+        Home::Inboxes(group) => u64::MAX - u64::from(group.0),
     }
 }

@@ -206,7 +206,7 @@ impl Broker {
     /// publisher is slowed down.
     fn spread<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> Published {
         let client_hash = from.client_hash();
-        let mut spread = self.peers.spread(&message.topic, client_hash);
+        let mut spread = self.peers.spread(&message.topic, message.qos, client_hash);
         if message.qos == QoS::ExactlyOnce {
             spread = spread.of_message(self.next_message.fetch_add(1, Ordering::Relaxed).max(1));
         }

@@ -107,10 +107,16 @@ impl Broker {
             let Unserved { group, client_hash, .. } = &unserved;
             let failed = match home {
                 Home::Here => !self.queue_for_member(message, (group, *client_hash), 0, self.lease.now(), &mut slow),
+                Home::Inboxes(_) => true,
                 Home::Peer(node) => {
                     let part =
                         NodeDelivery { groups: vec![group.clone()], client_hash: *client_hash, ..NodeDelivery::none() };
-                    let spread = FanOut { here: NodeDelivery::none(), peers: vec![(node, part)], view: None };
+                    let spread = FanOut {
+                        here: NodeDelivery::none(),
+                        peers: vec![(node, part)],
+                        inboxes: Vec::new(),
+                        view: None,
+                    };
                     !self.peers.clone().publish(message.clone(), spread).await.taken.await.is_empty()
                 }
             };

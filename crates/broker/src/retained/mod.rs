@@ -115,7 +115,7 @@ impl Broker {
         if message.retain {
             self.retain_soon(message);
         }
-        let spread = self.peers.spread(&message.topic, client_hash).of_message(id);
+        let spread = self.peers.spread(&message.topic, message.qos, client_hash).of_message(id);
         let unserved = self.deliver(message, None, &spread.here, &mut Slow::default()).unserved;
         for group in unserved {
             self.adopt(message, not_here(group, client_hash));

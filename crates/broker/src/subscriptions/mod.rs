@@ -336,11 +336,11 @@ impl Routes {
         let Some(routes) = self.0.as_ref() else { return };
         if split_shared(filter).is_some() {
             let (count, away) = groups.members(filter);
-            routes.members(filter, u32::try_from(count).unwrap_or(u32::MAX), away);
+            routes.members(filter, u32::try_from(count).unwrap_or(u32::MAX), away, 0);
         } else if added {
-            routes.route_added(filter);
+            routes.route_added(filter, false);
         } else {
-            routes.route_removed(filter);
+            routes.route_removed(filter, false);
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Messages between the brokers of different nodes.
 
-use crate::{CallError, KeepAliveError};
+use crate::{Announced, CallError, KeepAliveError};
 use async_trait::async_trait;
 use futures_util::future::{Either, Ready, ready};
-use rollcall_types::{ClientId, Epoch, Home, Message, NodeId, NodeName};
+use rollcall_inbox::Recipients;
+use rollcall_types::{ClientId, Epoch, Home, InboxGroup, Message, NodeId, NodeName, QoS};
 use std::{collections::BTreeSet, fmt, pin::Pin, sync::Arc, time::Duration};
 
 /// What of a message one node delivers. A shared group is named by its whole filter, `$share/group/filter`.
@@ -56,6 +57,9 @@ pub struct FanOut {
     pub here: NodeDelivery,
     /// The other nodes that deliver anything.
     pub peers: Vec<(NodeId, NodeDelivery)>,
+    /// The inbox groups that want it, in ascending order. The broker proposes to them: [`PeerPublisher::publish`] and
+    /// [`PeerPublisher::concerns_nobody`] ignore them.
+    pub inboxes: Vec<(InboxGroup, Recipients)>,
     /// What was known of the others when this was decided: those that come to want it until it is queued get it, too.
     /// `None`: this is all.
     pub view: Option<u64>,
@@ -65,7 +69,7 @@ impl FanOut {
     /// There is nobody else.
     #[must_use]
     pub const fn here() -> Self {
-        FanOut { here: NodeDelivery::whole(), peers: Vec::new(), view: None }
+        FanOut { here: NodeDelivery::whole(), peers: Vec::new(), inboxes: Vec::new(), view: None }
     }
 
     /// The same message in all its parts.
@@ -92,15 +96,23 @@ pub struct Unserved {
 /// each peer in that order.
 pub trait PeerPublisher: Send + Sync + 'static {
     /// Decides who gets a message with this topic, of a client with this hash (see [`NodeDelivery`]). Whatever was announced
-    /// before this call is regarded.
-    fn spread(&self, topic: &str, client_hash: u64) -> FanOut;
+    /// before this call is regarded. No inbox group wants a message of QoS 0.
+    fn spread(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut;
 
     /// The same for what is about one client: as long as nodes know of the same members, each of them chooses the same
-    /// node for a shared group, so that its members get what concerns one client in order.
+    /// node for a shared group, so that its members get what concerns one client in order. For QoS 1 and 2.
     fn spread_about(&self, topic: &str, about: &ClientId) -> FanOut;
 
-    /// Chooses another node for a message that nobody has taken; `None` when there is none.
+    /// Chooses another home for a message of QoS 1 or 2 that nobody has taken; `None` when there is none.
     fn choose_again(&self, unserved: &Unserved) -> Option<Home>;
+
+    /// Whether any home has a connected member of this shared group for messages of QoS 1 and 2.
+    fn has_connected_member(&self, shared: &str) -> bool;
+
+    /// `None` when spreads name all inbox groups that want a message. Otherwise this node has yet to catch up with their
+    /// routes in its serving term, and must await this before it spreads at QoS 1 or 2. The wait is bounded; false if it
+    /// ran out.
+    fn inbox_routes_pending(&self) -> Option<Announced>;
 
     /// Sends to the peers of a spread, in order per peer. Never blocks: what does not fit in a peer's bounded queue is
     /// dropped and counted (QoS 0).

@@ -4,12 +4,12 @@
 use async_trait::async_trait;
 use rollcall_cluster::Objection;
 use rollcall_contracts::{
-    Account, Admission, Asked, AuthError, ConnectPermission, Explanation, FanOut, LevelUse, NodeDelivery, OfCapacities,
-    OfRates, PeerPublisher, PendingAcks, Presented, QueryRefusal, Queueing, QuotaGranted, QuotaShare, QuotaUse, Rated,
-    SourceAddress, Unserved,
+    Account, Admission, Announced, Asked, AuthError, ConnectPermission, Explanation, FanOut, LevelUse, NodeDelivery,
+    OfCapacities, OfRates, PeerPublisher, PendingAcks, Presented, QueryRefusal, Queueing, QuotaGranted, QuotaShare,
+    QuotaUse, Rated, SourceAddress, Unserved,
 };
 use rollcall_serving::OtherMembers;
-use rollcall_types::{ClientId, Home, Incarnation, Message, NodeId};
+use rollcall_types::{ClientId, Home, Incarnation, Message, NodeId, QoS};
 use std::sync::Arc;
 
 pub(super) struct Surroundings;
@@ -72,13 +72,19 @@ impl QuotaShare for Surroundings {
 }
 
 impl PeerPublisher for Surroundings {
-    fn spread(&self, _: &str, _: u64) -> FanOut {
+    fn spread(&self, _: &str, _: QoS, _: u64) -> FanOut {
         FanOut::here()
     }
     fn spread_about(&self, _: &str, _: &ClientId) -> FanOut {
         FanOut::here()
     }
     fn choose_again(&self, _: &Unserved) -> Option<Home> {
+        None
+    }
+    fn has_connected_member(&self, _: &str) -> bool {
+        false
+    }
+    fn inbox_routes_pending(&self) -> Option<Announced> {
         None
     }
     fn publish_to_peers(&self, _: Arc<Message>, _: Vec<(NodeId, NodeDelivery)>) {}

@@ -5,7 +5,7 @@ use rollcall_contracts::{
     Announced, CallError, FanOut, KeepAliveError, NodeDelivery, OwnerLinks, PeerPublisher, PendingAcks, Queueing,
     RouteBoard, Unserved,
 };
-use rollcall_types::{ClientId, Epoch, Home, Message, NodeId, NodeName};
+use rollcall_types::{ClientId, Epoch, Home, InboxGroup, LogIndex, Message, NodeId, NodeName, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
@@ -27,16 +27,24 @@ pub(crate) struct FakePeers {
 }
 
 impl PeerPublisher for FakePeers {
-    fn spread(&self, _: &str, _: u64) -> FanOut {
+    fn spread(&self, _: &str, _: QoS, _: u64) -> FanOut {
         self.spread.lock().unwrap().clone().unwrap_or(FanOut::here())
     }
 
     fn spread_about(&self, topic: &str, _: &ClientId) -> FanOut {
-        self.spread(topic, 0)
+        self.spread(topic, QoS::AtLeastOnce, 0)
     }
 
     fn choose_again(&self, unserved: &Unserved) -> Option<Home> {
         self.homes.lock().unwrap().iter().map(|(home, _)| *home).find(|home| !unserved.tried.contains(home))
+    }
+
+    fn has_connected_member(&self, _: &str) -> bool {
+        self.homes.lock().unwrap().iter().any(|(_, takes)| *takes)
+    }
+
+    fn inbox_routes_pending(&self) -> Option<Announced> {
+        None
     }
 
     fn publish_to_peers(&self, message: Arc<Message>, _: Vec<(NodeId, NodeDelivery)>) {
@@ -100,23 +108,30 @@ impl FakeBoard {
 }
 
 impl RouteBoard for FakeBoard {
-    fn route_added(&self, filter: &str) {
-        self.told.lock().unwrap().push(format!("+{filter}"));
+    fn route_added(&self, filter: &str, qos_0_only: bool) {
+        let only = if qos_0_only { " at QoS 0" } else { "" };
+        self.told.lock().unwrap().push(format!("+{filter}{only}"));
     }
 
-    fn route_removed(&self, filter: &str) {
-        self.told.lock().unwrap().push(format!("-{filter}"));
+    fn route_removed(&self, filter: &str, qos_0_only: bool) {
+        let only = if qos_0_only { " at QoS 0" } else { "" };
+        self.told.lock().unwrap().push(format!("-{filter}{only}"));
     }
 
-    fn members(&self, group: &str, count: u32, away: bool) {
+    fn members(&self, group: &str, count: u32, away: bool, qos_0_only: u32) {
+        let only = if qos_0_only > 0 { format!(", {qos_0_only} at QoS 0") } else { String::new() };
         let away = if away { " away" } else { "" };
-        self.told.lock().unwrap().push(format!("{group} {count}{away}"));
+        self.told.lock().unwrap().push(format!("{group} {count}{away}{only}"));
     }
 
     fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
         let routes = self.routes.lock().unwrap();
         let wanted = routes.iter().filter(|(filter, _)| filter.starts_with(prefix) && filter.as_str() > after);
         wanted.take(most).map(|(filter, count)| (filter.clone(), *count)).collect()
+    }
+
+    fn inbox_routes_known(&self, _: InboxGroup, _: LogIndex) -> Announced {
+        self.announce().unwrap_or_else(|| Box::pin(std::future::ready(true)))
     }
 
     fn announce(&self) -> Option<Announced> {

@@ -53,7 +53,7 @@ async fn a_group_that_another_node_was_chosen_for_is_not_served_here() {
     world.subscribe(&plain, "s");
     let here = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::whole() };
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::none() };
-    let spread = FanOut { here, peers: vec![(NodeId(2), there)], view: None };
+    let spread = FanOut { here, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), view: None };
     *world.peers.spread.lock().unwrap() = Some(spread);
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
     let published = world.broker.publish(plain.connection(), &message_at("s", QoS::AtLeastOnce));
@@ -109,7 +109,8 @@ async fn a_message_that_its_node_did_not_serve_comes_back_here() {
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::none() };
     let here = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::whole() };
-    *world.peers.spread.lock().unwrap() = Some(FanOut { here, peers: vec![(NodeId(2), there)], view: None });
+    *world.peers.spread.lock().unwrap() =
+        Some(FanOut { here, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), view: None });
     *world.peers.homes.lock().unwrap() = vec![(peer(2), false), (Home::Here, true)];
     assert_eq!(publish(&world, &from, "s").await, ACCEPTED);
     let got = publishes(member.connection());
@@ -173,7 +174,8 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (1, 1));
     let here = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::whole() };
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::plain() };
-    *world.peers.spread.lock().unwrap() = Some(FanOut { here, peers: vec![(NodeId(2), there)], view: None });
+    *world.peers.spread.lock().unwrap() =
+        Some(FanOut { here, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), view: None });
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
     world.broker.will_due(&ClientId::new("w").unwrap(), &message("s"), true);
     let mut finding = Box::pin(world.broker.clone().find_members());
