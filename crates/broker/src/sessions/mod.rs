@@ -2,6 +2,7 @@
 //! are kept meanwhile is `store.rs`.
 
 pub(crate) mod claim_updates;
+mod identity;
 pub(crate) mod in_memory;
 pub(crate) mod store;
 

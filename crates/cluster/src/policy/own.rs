@@ -2,12 +2,13 @@
 
 use super::rule::Rule;
 use super::{Action, Effect, Policy, PolicyError, RetainCondition};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// Rules that came with an account's credentials, compiled once. They are asked before the cluster's policies.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OwnRules {
     pub(super) rules: Vec<Rule>,
+    of_subscriptions: Box<[Policy]>,
 }
 
 impl OwnRules {
@@ -17,7 +18,15 @@ impl OwnRules {
     /// With the first thing that is wrong; credentials with an unusable rule are to be refused, not used without it.
     pub fn compile(policies: &[Policy]) -> Result<Self, PolicyError> {
         let rules = policies.iter().map(Rule::compile).collect::<Result<_, _>>()?;
-        Ok(OwnRules { rules })
+        let of_subscriptions =
+            policies.iter().filter(|policy| policy.actions.contains(&Action::Sub)).cloned().collect();
+        Ok(OwnRules { rules, of_subscriptions })
+    }
+
+    /// Those that decide on subscriptions, as they were given. A persistent session is stored with them.
+    #[must_use]
+    pub fn of_subscriptions(&self) -> &[Policy] {
+        &self.of_subscriptions
     }
 
     /// Compiles the ACL claim of a token; its entries are named `acl[0]`, `acl[1]`, ….
@@ -110,7 +119,7 @@ impl AclClaim {
 }
 
 /// What the subject of a client's verified certificate says, for the variables `${Certificate.Subject.…}`.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct CertificateFields {
     /// `CN`.
     pub common_name: Option<Box<str>>,

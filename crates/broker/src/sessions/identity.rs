@@ -1,0 +1,126 @@
+//! Who a session was last served to, as the bytes that its inbox keeps: what decides on its subscriptions, and no secret.
+
+use crate::client_session::SessionIdentity;
+use rollcall_cluster::{CertificateFields, OwnRules, Policy};
+use rollcall_contracts::{Account, AccountOrigin, FINGERPRINT_BYTES, Role};
+use serde::{Deserialize, Serialize};
+use std::{net::IpAddr, sync::Arc};
+
+/// The first byte.
+const VERSION: u8 = 1;
+
+/// The user name is not here, since the inbox has it.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    #[serde(with = "StoredRole")]
+    role: Role,
+    #[serde(with = "StoredOrigin")]
+    origin: AccountOrigin,
+    superuser: bool,
+    source: IpAddr,
+    own_rules: Option<Vec<Policy>>,
+    certificate: Option<CertificateFields>,
+    registered_certificate: Option<[u8; FINGERPRINT_BYTES]>,
+}
+
+/// Grows only at its end.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Role")]
+enum StoredRole {
+    Client,
+    Viewer,
+    Operator,
+    Admin,
+}
+
+/// Grows only at its end.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "AccountOrigin")]
+enum StoredOrigin {
+    Anonymous,
+    StoredUser,
+    External,
+    ApiToken,
+}
+
+impl SessionIdentity {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        let account = &self.account;
+        let stored = Stored {
+            role: account.role,
+            origin: account.origin,
+            superuser: account.superuser,
+            source: self.source,
+            own_rules: account.own_rules.as_ref().map(|rules| rules.of_subscriptions().to_vec()),
+            certificate: account.certificate.as_deref().cloned(),
+            registered_certificate: account.registered_certificate,
+        };
+        postcard::to_extend(&stored, vec![VERSION]).unwrap_or_default()
+    }
+
+    /// `None` for bytes that this release cannot read. The account is fit only for questions about subscriptions.
+    pub(crate) fn from_bytes(username: &str, bytes: &[u8]) -> Option<Self> {
+        let stored: Stored = postcard::from_bytes(bytes.strip_prefix(&[VERSION])?).ok()?;
+        let account = Account {
+            username: username.to_owned(),
+            role: stored.role,
+            origin: stored.origin,
+            superuser: stored.superuser,
+            own_rules: stored.own_rules.as_deref().map(OwnRules::compile).transpose().ok()?.map(Arc::new),
+            certificate: stored.certificate.map(Arc::new),
+            registered_certificate: stored.registered_certificate,
+            expires_at_ms: None,
+        };
+        Some(SessionIdentity { account: Arc::new(account), source: stored.source })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_cluster::{Action, Effect, RetainCondition};
+
+    fn is_stored_as(account: Account, bytes: &[u8]) {
+        let identity = SessionIdentity { account: Arc::new(account), source: IpAddr::from([192, 0, 2, 7]) };
+        assert_eq!(identity.to_bytes(), bytes);
+        let read = SessionIdentity::from_bytes("ada", bytes).unwrap();
+        assert_eq!((read.account, read.source), (identity.account, identity.source));
+    }
+
+    #[test]
+    fn a_stored_user_takes_twelve_bytes() {
+        is_stored_as(Account::of_user("ada", Role::Operator), &[1, 2, 1, 0, 0, 192, 0, 2, 7, 0, 0, 0]);
+    }
+
+    #[test]
+    fn the_rules_of_a_token_and_the_fields_of_a_certificate_are_kept() {
+        let policy = Policy {
+            name: "p".into(),
+            effect: Effect::Deny,
+            actions: vec![Action::Sub],
+            resources: vec!["t".into()],
+            client_id: None,
+            username: None,
+            ip: None,
+            qos: vec![1],
+            retain: RetainCondition::Both,
+        };
+        let account = Account {
+            superuser: true,
+            own_rules: Some(Arc::new(OwnRules::compile(&[policy]).unwrap())),
+            certificate: Some(Arc::new(CertificateFields { common_name: Some("c".into()), ..Default::default() })),
+            registered_certificate: Some([9; FINGERPRINT_BYTES]),
+            ..Account::new("ada", Role::Client)
+        };
+        let rules = [1, 1, 1, b'p', 1, 1, 2, 1, 1, b't', 0, 0, 0, 1, 1, 3];
+        let certificate = [1, 1, 1, b'c', 0, 0, 0, 0, 0];
+        is_stored_as(account, &[&[1, 0, 2, 1, 0, 192, 0, 2, 7][..], &rules, &certificate, &[1], &[9; 32]].concat());
+    }
+
+    #[test]
+    fn bytes_that_are_cut_or_of_a_later_version_name_nobody() {
+        for bytes in [&[][..], &[1, 2, 1], &[2, 2, 1, 0, 0, 192, 0, 2, 7, 0, 0, 0]] {
+            assert!(SessionIdentity::from_bytes("ada", bytes).is_none());
+        }
+    }
+}
