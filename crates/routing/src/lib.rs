@@ -13,24 +13,16 @@
 #![forbid(unsafe_code)]
 
 mod affinity;
-mod id_table;
-mod levels;
-mod matching;
 mod peer_routes;
 mod routes;
-mod session_filters;
 mod shared;
-mod subscribers;
-mod table;
-mod trie;
 
 pub use affinity::Affinity;
-pub use matching::filter_matches;
 pub use peer_routes::{Interested, PeerRoutes, UpdateOutcome};
+pub use rollcall_filters::{Added, SubscriptionTable, filter_matches};
 pub use rollcall_types::{
     SHARE_PREFIX, TOPIC_BYTES_MAX, TopicFilterError, TopicNameError, check_topic_filter, check_topic_name,
     split_shared, topic_levels,
 };
 pub use routes::{OwnRoutes, Route, RouteChange, RouteDigest, RouteSnapshot};
 pub use shared::{Draw, Group, Strategy, hash_of_client};
-pub use table::{Added, SubscriptionTable};

@@ -89,7 +89,7 @@ fn no_code_file_is_longer_than_one_can_hold_in_mind() {
 fn rule_crates_forbid_what_could_make_replicas_differ() {
     let root_bans = workspace::read(&root().join("clippy.toml")).unwrap();
     let mut breaches = Breaches::new();
-    for name in ["types", "presence", "session", "routing", "cluster", "quota"] {
+    for name in ["types", "filters", "presence", "session", "routing", "inbox", "cluster", "quota"] {
         let place = format!("crates/{name}/clippy.toml");
         match workspace::read(&root().join(&place)) {
             Ok(own) => {

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 #![cfg(target_os = "linux")]
 
-use rollcall_routing::SubscriptionTable;
+use rollcall_filters::SubscriptionTable;
 
 const FILTERS: u64 = 250_000;
 /// So that a million filters take at most 250 MB.
