@@ -247,6 +247,55 @@ pub enum Housekeeping {
     Delete(ClientId, Epoch),
     /// Takes a subscription from a session that is away. Stale when it is connected, or was last under another epoch.
     Revoke(ClientId, Epoch, String),
+    /// A part of a backup.
+    Restore(Box<Restore>),
+}
+
+/// Sessions and messages of a backup. No limit drops them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// Counts the parts, from 0. A repeated part changes nothing, and one behind a gap is stale.
+    pub number: u64,
+    /// They are away, and nothing was sent to them.
+    pub sessions: Vec<RestoredSession>,
+    /// For sessions of this part or an earlier one. Their expiry counts from the entry's time.
+    pub messages: Vec<(Arc<Message>, Vec<RestoredDelivery>)>,
+}
+
+/// A session of a backup. It counts as one that began without an inbox.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredSession {
+    /// The client.
+    pub client_id: ClientId,
+    /// Whose it is.
+    pub username: Arc<str>,
+    /// As in [`Attach`].
+    pub identity: Vec<u8>,
+    /// Of its last connection.
+    pub epoch: Epoch,
+    /// The node of that connection.
+    pub node: NodeId,
+    /// Seconds that it outlives a connection.
+    pub expiry_s: u32,
+    /// How long it is still kept.
+    pub expires_in_ms: u64,
+    /// Its subscriptions.
+    pub subscriptions: Vec<Subscription>,
+}
+
+/// How one session is to get a message of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredDelivery {
+    /// The client.
+    pub client_id: ClientId,
+    /// 1 or 2.
+    pub qos: QoS,
+    /// The RETAIN flag.
+    pub retain: bool,
+    /// Of the subscriptions that matched.
+    pub subscription_ids: Vec<NonZeroU32>,
+    /// The shared subscription that it came by.
+    pub shared: Option<Arc<str>>,
 }
 
 /// Messages from another log. It counts only where the bookmark stands at its beginning, and moves it to its end.

@@ -16,7 +16,8 @@ mod state;
 
 pub use command::{
     Attach, Attachment, Batch, Choice, Command, Direct, Housekeeping, Import, InboxLimits, Operation, Progress,
-    Publish, Recipients, RetainedBookmark, Source, Step, Subscription, Take,
+    Publish, Recipients, Restore, RestoredDelivery, RestoredSession, RetainedBookmark, Source, Step, Subscription,
+    Take,
 };
 pub use outcome::{Attached, EndedSession, Outcome, Queued, StepOutcome, UNREPORTED_MAX};
 pub use query::{

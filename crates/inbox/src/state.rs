@@ -104,6 +104,16 @@ impl InboxState {
         todo!()
     }
 
+    /// Whether a shared subscription with a member of QoS 1 or 2 matches the topic.
+    pub fn wants_shared(&self, topic: &str) -> bool {
+        todo!()
+    }
+
+    /// As [`crate::Queued::pressure`], over all that subscribe to the topic.
+    pub fn pressure(&self, topic: &str, now: ClusterTime) -> u32 {
+        todo!()
+    }
+
     /// Whether a subscription of QoS 1 or 2 that is not shared matches the topic.
     pub fn wants(&self, topic: &str) -> bool {
         todo!()
