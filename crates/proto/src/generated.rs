@@ -472,7 +472,7 @@ pub enum Kind {
     Restore = 61,
     /// Whom the receiver reaches by links of its own. The question is empty, the answer a ReachReply.
     Reach = 52,
-    /// ProposeRequest with a step (postcard, versioned), to the leader of an inbox group.
+    /// A batch or a step of housekeeping (postcard, versioned), to the leader of an inbox group.
     InboxPropose = 70,
     /// A question about inboxes (postcard, versioned), to the leader of their group.
     InboxRead = 71,
