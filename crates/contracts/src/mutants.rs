@@ -48,6 +48,8 @@ pub enum Mutant {
     EntrySkippedAtRestore,
     /// A claim is acknowledged when the leader has it, before a quorum has.
     AcknowledgedBeforeCommit,
+    /// A message for inboxes is acknowledged when it is queued, before a quorum has it.
+    PublishAcknowledgedBeforeCommit,
     /// Whoever lost its lease never asks for a new incarnation.
     NeverRegistersAgain,
     /// The log is never synced.
@@ -71,6 +73,7 @@ static OF_PROCESS: std::sync::LazyLock<Option<Mutant>> =
         "fence_before_self_fence" => Some(Mutant::FenceBeforeSelfFence),
         "no_sync" => Some(Mutant::NoSync),
         "vote_not_saved" => Some(Mutant::VoteNotSaved),
+        "publish_acknowledged_before_commit" => Some(Mutant::PublishAcknowledgedBeforeCommit),
         _ => None,
     });
 

@@ -26,7 +26,7 @@ pub trait InboxLog: Send + Sync + 'static {
     /// `None` while the queue to the group has room. Whoever brings messages or new connections asks first.
     fn room(&self, group: InboxGroup) -> Option<Room>;
 
-    /// One attempt, within a deadline. It needs no lease.
+    /// One attempt, within a deadline. It needs no lease. A take from a feed is applied only while this node leads.
     async fn housekeep(&self, group: InboxGroup, step: Housekeeping) -> Result<Outcome, InboxError>;
 
     /// Reads at a replica that has applied the entry `at_least`, within a deadline. The answers are bounded in bytes: they
