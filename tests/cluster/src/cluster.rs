@@ -154,6 +154,7 @@ impl Cluster {
             std::fs::write(&config, toml(&options, &name, &data_dir, &own, &seeds)).expect("the configuration");
             let mut node = Node::new(&name, own, &config, network.as_ref().map(|network| network.namespace(place)));
             node.set_program(options.program.as_deref());
+            options.variables.iter().for_each(|(name, value)| node.set_variable(name, value));
             nodes.push(node);
         }
         Cluster { nodes, network, disks: mounted, options, folder, _turn: turn }
@@ -178,6 +179,7 @@ impl Cluster {
         let namespace = self.network.as_ref().map(|network| network.namespace(place));
         let mut node = Node::new(name, own, &config, namespace);
         node.set_program(self.options.program.as_deref());
+        self.options.variables.iter().for_each(|(name, value)| node.set_variable(name, value));
         self.nodes.push(node);
         self.nodes[place].start();
         place

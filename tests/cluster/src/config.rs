@@ -13,6 +13,9 @@ pub const OPERATOR: (&str, &str) = ("operator0", "secret2");
 /// An account that may change users, policies and tokens.
 pub const ADMIN: (&str, &str) = ("admin0", "secret3");
 
+/// The variable under which no inbox groups are founded: persistent sessions stay in the memory of their nodes.
+pub const KEEP_WAY_BACK: (&str, &str) = ("ROLLCALL_CLUSTER__KEEP_WAY_BACK", "true");
+
 /// What a scenario wants of its cluster. Everything else is a default of the server.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -36,6 +39,8 @@ pub struct Options {
     pub listeners: String,
     /// More sections.
     pub more: String,
+    /// Variables that each node begins with.
+    pub variables: &'static [(&'static str, &'static str)],
     /// What the nodes run, in place of the program under test.
     pub program: Option<PathBuf>,
     /// No other cluster runs meanwhile.
@@ -43,6 +48,12 @@ pub struct Options {
 }
 
 impl Options {
+    /// A cluster without inbox groups, beside others.
+    #[must_use]
+    pub fn keeping_way_back() -> Self {
+        Options { variables: &[KEEP_WAY_BACK], ..Options::beside_others() }
+    }
+
     /// The usual ones, for a scenario that measures no times and may have company.
     #[must_use]
     pub fn beside_others() -> Self {
@@ -63,6 +74,7 @@ impl Default for Options {
             limits: &[],
             listeners: String::new(),
             more: String::new(),
+            variables: &[],
             program: None,
             alone: true,
         }

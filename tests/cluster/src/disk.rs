@@ -3,8 +3,10 @@
 
 use crate::tools::run;
 use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
+const FILLER: &str = "filler";
 const SIZE_BYTES: u64 = 256 * 1024 * 1024;
 
 /// `EXT4_IOC_SHUTDOWN` with the flag that flushes no journal. There is no safe call for it in Rust, hence Python.
@@ -37,6 +39,21 @@ impl Disk {
     /// Cuts the power: from now on the file system gives errors, and what was not synced is lost.
     pub fn cut_power(&self) {
         run("python3", &["-c", CUT, &text(&self.mount)]).expect("the shutdown ioctl works");
+    }
+
+    /// Takes all the room that is left.
+    pub fn fill(&self) {
+        let filler = self.mount.join(FILLER);
+        // It fails, and keeps what it got: much quicker than writing it.
+        drop(run("fallocate", &["--length", &SIZE_BYTES.to_string(), &text(&filler)]));
+        let mut file = File::options().create(true).append(true).open(filler).expect("the filler opens");
+        while file.write_all(&[0; 1024]).is_ok() {}
+    }
+
+    /// Gives that room back.
+    pub fn make_room(&self) {
+        let filler = File::create(self.mount.join(FILLER));
+        filler.and_then(|emptied| emptied.sync_all()).expect("the filler is emptied");
     }
 
     /// Mounts again after a cut; the journal is replayed. No process may have a file open.

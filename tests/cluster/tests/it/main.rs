@@ -11,6 +11,7 @@ mod access;
 mod common;
 mod demo;
 mod faults;
+mod inboxes;
 mod interop;
 mod messages;
 mod operating;

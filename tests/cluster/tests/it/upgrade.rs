@@ -12,7 +12,10 @@ use load::{Load, attempt};
 use rollcall_test_cluster::http::{self, basic};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Delivered, Version};
 use rollcall_test_cluster::{Cluster, Options, binary};
-use rollcall_test_cluster::{config::ADMIN, mqtt::user_connect};
+use rollcall_test_cluster::{
+    config::{ADMIN, KEEP_WAY_BACK},
+    mqtt::user_connect,
+};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,7 +24,6 @@ const STOPPED_WITHIN: Duration = Duration::from_secs(20);
 const ARRIVES_WITHIN: Duration = Duration::from_secs(15);
 /// A node of three answers all the time, on a busy machine as well.
 const SILENCE_MAX: Duration = Duration::from_secs(6);
-const KEEP_WAY_BACK: &str = "ROLLCALL_CLUSTER__KEEP_WAY_BACK";
 /// Messages for a client that is away, before its node's neighbour is replaced and after.
 const PARKED: u32 = 20;
 
@@ -153,9 +155,9 @@ fn one_node_after_the_other_gets_another_program_and_nothing_acknowledged_is_los
         let running = load.start(scope);
         for (program, keep_way_back) in rounds {
             for place in 0..cluster.nodes.len() {
-                cluster.nodes[place].unset_variable(KEEP_WAY_BACK);
+                cluster.nodes[place].unset_variable(KEEP_WAY_BACK.0);
                 if *keep_way_back {
-                    cluster.nodes[place].set_variable(KEEP_WAY_BACK, "true");
+                    cluster.nodes[place].set_variable(KEEP_WAY_BACK.0, KEEP_WAY_BACK.1);
                 }
                 replace(&mut cluster, place, *program, &mut kept);
                 running.still_goes_on();
@@ -174,5 +176,7 @@ fn one_node_after_the_other_gets_another_program_and_nothing_acknowledged_is_los
         }
         println!("{} programs replaced: {}", kept.step, running.ended());
     });
+    // Until inbox groups are founded, a session is lost whose client does not move in time.
+    assert!(before.is_some() || load.sessions_lost() == 0, "{} sessions were lost", load.sessions_lost());
     assert!(load.longest_silence() < SILENCE_MAX, "no node answered for {:?}", load.longest_silence());
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 pub(crate) const SOON: Duration = Duration::from_secs(15);
 /// A client of others has done its work by then, or hangs. To start Node.js alone takes seconds of processor time, and a busy
 /// machine gives it a tenth.
-const DONE_WITHIN: Duration = Duration::from_secs(60);
+pub(crate) const DONE_WITHIN: Duration = Duration::from_secs(60);
 pub(crate) const KEEP_ALIVE_S: u64 = 5;
 
 /// Starts a client whose output is to be read.

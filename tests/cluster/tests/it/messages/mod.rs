@@ -1,8 +1,7 @@
 //! Messages from one node to subscribers on the others, through every pair of QoS, while a node is killed.
 //!
-//! What is promised today: an acknowledged message reaches every matching session on a node that lives. A session dies
-//! with its node: a client that comes back at another node finds none, subscribes again, and has a hole from what its old
-//! node had handed it last to its new SUBACK. From there on the promise holds for it, too.
+//! An acknowledged message reaches every matching session on a node that lives. The killed node's clients have persistent
+//! sessions: they come back at another node and miss nothing but QoS 0.
 
 pub(crate) mod broadcast;
 pub(crate) mod expiring;
@@ -13,7 +12,8 @@ pub(crate) mod retained;
 pub(crate) mod sharing;
 pub(crate) mod slow_consumers;
 
-use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, user_connect};
+use crate::inboxes::devices::resume;
+use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind, user_connect};
 use rollcall_test_cluster::{Cluster, Options, deadline};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -36,7 +36,6 @@ const STANDS_STILL_AT_MOST: Duration = Duration::from_secs(30);
 const END_WITHIN: Duration = Duration::from_secs(15);
 /// And for what may still come after it.
 const QUIET: Duration = Duration::from_millis(300);
-const CONNECTS_AGAIN_WITHIN: Duration = Duration::from_secs(20);
 const LAST: &str = "last";
 
 /// What the threads share.
@@ -48,12 +47,18 @@ struct Run {
     gate: AtomicU64,
     /// The end of every stream was acknowledged.
     over: AtomicBool,
-    /// How far each subscriber is, by its place and QoS; one that is away holds nobody up.
+    /// How far each subscriber is, by its place and QoS.
     reached: [[AtomicU64; 3]; 2],
 }
 
-/// What one subscriber heard, by the QoS of the publish.
-type Heard = [Vec<u64>; 3];
+/// What one subscriber heard, over all its connections.
+#[derive(Default)]
+struct Heard {
+    /// By the QoS of the publish.
+    numbers: [Vec<u64>; 3],
+    /// Identifiers that await PUBREL. A PUBLISH under one of them is no new message (MQTT 5.0, 4.3.3).
+    unreleased: BTreeSet<u16>,
+}
 
 fn topic(qos: u8) -> String {
     format!("line/{qos}")
@@ -106,8 +111,7 @@ impl Run {
     }
 
     /// Hears to the end of the streams, or of the connection.
-    fn hear(&self, connection: &mut Connection, reached: &AtomicU64) -> Heard {
-        let mut heard = Heard::default();
+    fn hear(&self, connection: &mut Connection, reached: &AtomicU64, mut heard: Heard) -> Heard {
         let mut ended = BTreeSet::new();
         let mut last = Instant::now();
         loop {
@@ -115,13 +119,19 @@ impl Run {
                 Arrival::Packet(packet) => {
                     connection.answer(&packet).ok();
                     last = Instant::now();
+                    if packet.kind() == kind::PUBREL {
+                        heard.unreleased.remove(&packet.id());
+                    }
                     let Some(message) = packet.delivered(connection.version()) else { continue };
+                    if message.qos == 2 && !heard.unreleased.insert(message.packet_id.unwrap()) {
+                        continue;
+                    }
                     let stream = QOS.into_iter().find(|qos| topic(*qos) == message.topic).unwrap();
                     match std::str::from_utf8(&message.payload).unwrap() {
                         LAST => drop(ended.insert(stream)),
                         number => {
                             let number = number.parse().unwrap();
-                            heard[usize::from(stream)].push(number);
+                            heard.numbers[usize::from(stream)].push(number);
                             reached.fetch_max(number, SeqCst);
                         }
                     }
@@ -156,7 +166,7 @@ fn assert_whole(who: &str, numbers: &[u64], mut range: std::ops::Range<u64>) {
 fn assert_stream(who: &str, heard: &Heard, subscribed: u8, expected: impl Fn(&[u64]) -> std::ops::Range<u64>) {
     for published in QOS {
         let who = format!("{who}, subscribed at QoS {subscribed}, published at QoS {published}");
-        let numbers = &heard[usize::from(published)];
+        let numbers = &heard.numbers[usize::from(published)];
         let qos = published.min(subscribed);
         assert_in_order(&who, numbers, qos != 1);
         if qos > 0 {
@@ -191,13 +201,17 @@ fn through_all_pairs_of_qos_none_is_lost_doubled_or_overtaken_while_a_node_is_ki
 
     std::thread::scope(|scope| {
         let run = &run;
-        let hear = |mut connection: Connection, place: usize, qos: u8| {
+        let hear = |mut connection: Connection, place: usize, qos: u8, heard: Heard| {
             let reached = &run.reached[place][usize::from(qos)];
-            (qos, scope.spawn(move || run.hear(&mut connection, reached)))
+            (qos, scope.spawn(move || run.hear(&mut connection, reached, heard)))
         };
         let mut listen = |place: usize| {
             let connections = std::mem::take(&mut subscribers[place]);
-            connections.into_iter().zip(QOS).map(|(connection, qos)| hear(connection, place, qos)).collect::<Vec<_>>()
+            connections
+                .into_iter()
+                .zip(QOS)
+                .map(|(connection, qos)| hear(connection, place, qos, Heard::default()))
+                .collect::<Vec<_>>()
         };
         let (living, dying) = (listen(0), listen(1));
         let publisher = scope.spawn(move || run.publish(to, numbers));
@@ -211,30 +225,23 @@ fn through_all_pairs_of_qos_none_is_lost_doubled_or_overtaken_while_a_node_is_ki
         let mut returned = Vec::new();
         for (qos, thread) in dying {
             let heard = thread.join().unwrap();
-            run.reached[1][usize::from(qos)].store(u64::MAX, SeqCst);
             // What it had was the beginning, without a hole.
             assert_stream("before its node died", &heard, qos, |heard| 0..heard.last().map_or(0, |last| last + 1));
 
-            let (mut connection, connack) =
-                deadline::until("a client of the dead node connects again", CONNECTS_AGAIN_WITHIN, || {
-                    Connection::connect(cluster.nodes[1].addresses.mqtt, &connect(2, qos))
-                        .map_err(|refused| format!("{refused:?}"))
-                });
-            assert!(!connack.session_present, "a session does not outlive its node, and nobody pretends that it does");
-            // What comes before SUBACK is a gift.
-            drop(connection.subscribe_at("line/+", qos).unwrap());
-            let from = run.sent.load(SeqCst);
-            run.reached[1][usize::from(qos)].store(from, SeqCst);
-            returned.push((from, hear(connection, 1, qos)));
+            let connection = resume(&cluster, 1, &connect(2, qos));
+            if qos == 0 {
+                // What it missed never comes.
+                run.reached[1][0].store(run.sent.load(SeqCst), SeqCst);
+            }
+            returned.push(hear(connection, 1, qos, heard));
         }
         run.gate.store(u64::MAX, SeqCst);
         publisher.join().unwrap();
         for (qos, thread) in living {
             assert_stream("on a node that lived", &thread.join().unwrap(), qos, |_| 0..numbers);
         }
-        for (from, (qos, thread)) in returned {
-            assert!(from < numbers, "something is published after each SUBACK");
-            assert_stream("after its return", &thread.join().unwrap(), qos, |_| from..numbers);
+        for (qos, thread) in returned {
+            assert_stream("on both its nodes", &thread.join().unwrap(), qos, |_| 0..numbers);
         }
     });
 }

@@ -1,10 +1,10 @@
-//! Sessions that move with their clients from node to node.
+//! Sessions that move with their clients from node to node: by their inboxes, and by hand-over where there are none.
 
 use crate::common::{account_connect, call, next_message, next_text};
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Refused, Version, kind};
-use rollcall_test_cluster::{Cluster, mqtt::user_connect};
+use rollcall_test_cluster::{Cluster, Options, mqtt::user_connect};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,11 +48,9 @@ fn publish(publisher: &mut Connection, numbers: std::ops::Range<u32>) {
     }
 }
 
-#[test]
-fn a_session_moves_with_its_client_from_node_to_node() {
-    let cluster = Cluster::beside_others();
+fn a_session_moves_with_its_client_from_node_to_node(cluster: &Cluster) {
     let mut publisher = cluster.connect(2, "publisher");
-    let (mut device, present) = travel(&cluster, 0);
+    let (mut device, present) = travel(cluster, 0);
     assert!(!present);
     device.subscribe_at("t", 1).unwrap();
     for (leg, place) in [1, 2, 0].into_iter().enumerate() {
@@ -60,7 +58,7 @@ fn a_session_moves_with_its_client_from_node_to_node() {
         cluster.wait_online(&[0, 1, 2], CLIENT, false, cluster.offline_within());
         let first = u32::try_from(leg).unwrap() * 100;
         publish(&mut publisher, first..first + 20);
-        let (mut there, present) = travel(&cluster, place);
+        let (mut there, present) = travel(cluster, place);
         assert!(present, "the session is at n{}", place + 1);
         publish(&mut publisher, first + 20..first + 30);
         let got: Vec<u32> = (0..30).map(|_| take(&mut there)).collect();
@@ -70,10 +68,8 @@ fn a_session_moves_with_its_client_from_node_to_node() {
     }
 }
 
-#[test]
-fn a_client_that_moves_while_messages_come_misses_none_that_was_acknowledged() {
-    let cluster = Cluster::beside_others();
-    let (mut device, _) = travel(&cluster, 0);
+fn a_client_that_moves_while_messages_come_misses_none_that_was_acknowledged(cluster: &Cluster) {
+    let (mut device, _) = travel(cluster, 0);
     device.subscribe_at("t", 1).unwrap();
     let arrived = AtomicBool::new(false);
     let (got, published) = std::thread::scope(|scope| {
@@ -91,7 +87,7 @@ fn a_client_that_moves_while_messages_come_misses_none_that_was_acknowledged() {
         let mut got = vec![take(&mut device)];
         for place in [1, 0, 1, 2, 1, 0] {
             // The connection before is still there: it is taken over.
-            let (there, present) = travel(&cluster, place);
+            let (there, present) = travel(cluster, place);
             assert!(present, "the session is at n{}", place + 1);
             device = there;
             let before = got.len();
@@ -111,10 +107,8 @@ fn a_client_that_moves_while_messages_come_misses_none_that_was_acknowledged() {
 }
 
 /// Each node reads the feeds at its own pace: what lies between the old node's place and the new one's must not be lost.
-#[test]
-fn a_subscriber_of_events_that_moves_while_clients_come_misses_none() {
-    let cluster = Cluster::beside_others();
-    let (mut watcher, _) = travel_as_operator(&cluster, 0);
+fn a_subscriber_of_events_that_moves_while_clients_come_misses_none(cluster: &Cluster) {
+    let (mut watcher, _) = travel_as_operator(cluster, 0);
     watcher.subscribe_at("$events/client_connected", 1).unwrap();
     let arrived = AtomicBool::new(false);
     let visitor = |number: usize| format!("visitor-{number}");
@@ -131,7 +125,7 @@ fn a_subscriber_of_events_that_moves_while_clients_come_misses_none() {
         let mut seen = BTreeSet::new();
         seen.insert(client_of(&next_text(&mut watcher, WITHIN)));
         for place in [1, 2, 0, 2, 1, 0] {
-            let (there, present) = travel_as_operator(&cluster, place);
+            let (there, present) = travel_as_operator(cluster, place);
             assert!(present, "the session is at n{}", place + 1);
             watcher = there;
             let enough = seen.len() + 20;
@@ -158,11 +152,9 @@ fn a_subscriber_of_events_that_moves_while_clients_come_misses_none() {
 }
 
 /// The session waits on one node, and the other account comes to another.
-#[test]
-fn another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere() {
-    let cluster = Cluster::beside_others();
+fn another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere(cluster: &Cluster) {
     let mut publisher = cluster.connect(2, "publisher");
-    let (mut device, _) = travel(&cluster, 0);
+    let (mut device, _) = travel(cluster, 0);
     device.subscribe_at("t", 1).unwrap();
     drop(device);
     cluster.wait_online(&[0, 1, 2], CLIENT, false, cluster.offline_within());
@@ -175,15 +167,39 @@ fn another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere() {
         let refused = intrude(place, clean).err();
         assert!(matches!(refused, Some(Refused::Code(_))), "at n{}, clean {clean}: {refused:?}", place + 1);
     }
-    let (mut back, present) = travel(&cluster, 1);
+    let (mut back, present) = travel(cluster, 1);
     assert!(present);
     assert_eq!([(); 3].map(|()| take(&mut back)), [0, 1, 2]);
     back.disconnect().unwrap();
     cluster.wait_online(&[0, 1, 2], CLIENT, false, cluster.offline_within());
 
     // Who is to have the client id gets it from an operator.
-    let ended = call(&cluster, (0, OPERATOR), "DELETE", &format!("clients/{CLIENT}?delete_session=true"), &Value::Null);
+    let ended = call(cluster, (0, OPERATOR), "DELETE", &format!("clients/{CLIENT}?delete_session=true"), &Value::Null);
     assert_eq!(ended.status, 204, "{ended:?}");
     let (_, connack) = intrude(2, true).unwrap();
     assert!(!connack.session_present);
+}
+
+fn sessions_move(cluster: &Cluster) {
+    for scenario in [
+        a_session_moves_with_its_client_from_node_to_node,
+        a_client_that_moves_while_messages_come_misses_none_that_was_acknowledged,
+        a_subscriber_of_events_that_moves_while_clients_come_misses_none,
+        another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere,
+    ] {
+        scenario(cluster);
+        let path = format!("clients/{CLIENT}?delete_session=true");
+        let ended = call(cluster, (0, OPERATOR), "DELETE", &path, &Value::Null);
+        assert!([204, 404].contains(&ended.status), "{ended:?}");
+    }
+}
+
+#[test]
+fn sessions_with_an_inbox_follow_their_clients() {
+    sessions_move(&Cluster::beside_others());
+}
+
+#[test]
+fn sessions_without_an_inbox_are_handed_over() {
+    sessions_move(&Cluster::start(Options::keeping_way_back()));
 }

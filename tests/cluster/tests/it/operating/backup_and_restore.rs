@@ -1,6 +1,7 @@
 //! A backup that is taken while the cluster serves, all of that cluster lost, and a new one that goes on from it.
 
 use crate::common::{ALL, account_connect, assert_hears, call, cli, outcome};
+use crate::inboxes::devices::{assert_gets, persistent, publish, resume, subscribed};
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::http::{self, basic};
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Version};
@@ -77,6 +78,8 @@ fn backed_up(file: &Path) -> BTreeMap<String, u64> {
     let mut clients: Vec<Connection> = ids.iter().enumerate().map(|(n, id)| cluster.connect(n % 3, id)).collect();
     let _owing = cluster.connect_as(1, &user_connect(Version::V5, "owes").will("gone", "will", 0, false));
     cluster.connect(0, "left").disconnect().unwrap();
+    subscribed(&cluster, 0, &persistent(Version::V5, "away"), "queued", 2).disconnect().unwrap();
+    publish(&cluster, 1, "queued", 2, 0..10);
     for number in 0..5 {
         let code = clients[0].publish_acknowledged(&format!("kept/{number}"), b"before", true).unwrap();
         assert!(ACCEPTED.contains(&code), "{code:#x}");
@@ -174,6 +177,9 @@ fn a_new_cluster_goes_on_from_a_backup_that_was_taken_under_load() {
         let got = retained(&cluster, place, 5);
         assert!(got.len() == 5 && got.values().all(|payload| payload == b"before"), "{got:?}");
     }
+    // A session has its subscription and its queue.
+    publish(&cluster, 0, "queued", 2, 10..11);
+    assert_gets(&mut resume(&cluster, 2, &persistent(Version::V5, "away")), 0..11);
     // Accounts, policies and rules are those of the backup.
     let mqtt = cluster.nodes[1].addresses.mqtt;
     let (mut later, _) = Connection::connect(mqtt, &account_connect(MADE_LATER, Version::V5, "later")).unwrap();

@@ -210,6 +210,11 @@ impl<'a> Load<'a> {
         }
     }
 
+    /// How often a listener came back and found no session.
+    pub(super) fn sessions_lost(&self) -> u64 {
+        self.sessions_lost.load(SeqCst)
+    }
+
     fn listen(&self, home: usize) {
         let connect = Connect { clean: false, ..user_connect(Version::V311, &format!("listener-{home}")) };
         let mut place = home;

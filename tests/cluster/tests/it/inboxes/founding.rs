@@ -1,0 +1,51 @@
+//! Sessions that began in a node's memory, under `cluster.keep_way_back`, get their inbox with their next CONNECT.
+
+use super::devices::{WITHIN, assert_gets, next_packet, persistent, publish, resume, stop, subscribed};
+use crate::common::{ALL, total};
+use rollcall_test_cluster::config::KEEP_WAY_BACK;
+use rollcall_test_cluster::mqtt::{Version, kind};
+use rollcall_test_cluster::{Cluster, Options, deadline};
+
+fn has_inboxes(cluster: &Cluster, place: usize) -> bool {
+    total(cluster, place, "rollcall_raft_applied_index", "inboxes-") > 0.0
+}
+
+fn give_up_the_way_back(cluster: &mut Cluster, place: usize) {
+    stop(cluster, place);
+    cluster.nodes[place].unset_variable(KEEP_WAY_BACK.0);
+    cluster.start_all();
+}
+
+#[test]
+fn a_session_from_before_the_founding_takes_its_queue_into_its_inbox() {
+    let mut cluster = Cluster::start(Options::keeping_way_back());
+    give_up_the_way_back(&mut cluster, 0);
+    give_up_the_way_back(&mut cluster, 1);
+    // One will come back to the node that has its session, the other to the next.
+    let devices = [persistent(Version::V311, "stays"), persistent(Version::V5, "moves")];
+    for device in &devices {
+        subscribed(&cluster, 0, device, "t", 2).disconnect().unwrap();
+    }
+    publish(&cluster, 1, "t", 2, 0..10);
+    assert!(!ALL.iter().any(|place| has_inboxes(&cluster, *place)), "one member keeps the way back for all");
+
+    give_up_the_way_back(&mut cluster, 2);
+    for place in ALL {
+        deadline::until("inbox groups are founded", WITHIN, || {
+            has_inboxes(&cluster, place).then_some(()).ok_or_else(|| format!("n{} has none", place + 1))
+        });
+    }
+    publish(&cluster, 2, "t", 2, 10..20);
+    for (place, device) in devices.iter().enumerate() {
+        // It answers nothing, so all stays owed.
+        assert_eq!(next_packet(&mut resume(&cluster, place, device)).kind(), kind::PUBLISH);
+    }
+    publish(&cluster, 2, "t", 2, 20..30);
+
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.start_all();
+    publish(&cluster, 0, "t", 2, 30..31);
+    for device in &devices {
+        assert_gets(&mut resume(&cluster, 2, device), 0..31);
+    }
+}

@@ -1,0 +1,9 @@
+//! Persistent sessions: what was acknowledged for one reaches it, whatever happens to the node that its client was on.
+
+mod deaths;
+pub(crate) mod devices;
+mod exactly_once;
+mod founding;
+mod membership;
+mod other_clients;
+mod subscriptions;
