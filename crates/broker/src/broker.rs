@@ -7,6 +7,7 @@ use crate::{
         sockets::Sockets,
     },
     events::{SessionEvents, gaps::EventGaps, system_topics::SystemTopics},
+    inboxes::Inboxes,
     instance_limits::InstanceLimits,
     metrics::{DropReason, Metrics},
     publish::{backpressure::Slow, rate_wait::Lines, redispatch::Orphans},
@@ -60,6 +61,7 @@ pub struct Broker {
     pub(crate) next_message: AtomicU64,
     /// What waits for clients that are away or slow.
     pub(crate) memory: Arc<QueueMemory>,
+    pub(crate) inboxes: Inboxes,
     pub(crate) retained: Retained,
     pub(crate) owners: Option<Arc<dyn OwnerLinks>>,
     pub(crate) authenticators: Vec<Arc<dyn EnhancedAuthenticator>>,
@@ -88,7 +90,8 @@ impl Broker {
     #[must_use]
     pub fn new(config: BrokerConfig, dependencies: Dependencies, extensions: Extensions) -> Arc<Self> {
         let Dependencies { store, lease, admission, peers, sessions, connections } = dependencies;
-        let Extensions { routes, retained, owners, session_links, event_progress, authenticators } = extensions;
+        let Extensions { routes, inboxes, retained, owners, session_links, event_progress, authenticators } =
+            extensions;
         let metrics = Arc::new(Metrics::new());
         let subscriptions = Subscriptions::new(config.shared_strategy, routes);
         Arc::new(Broker {
@@ -113,6 +116,7 @@ impl Broker {
             next_number: AtomicU64::new(0),
             next_message: AtomicU64::new(RandomState::new().hash_one(())),
             memory: Arc::default(),
+            inboxes: Inboxes::new(inboxes),
             retained: Retained::new(retained),
             owners,
             authenticators,
@@ -218,6 +222,7 @@ impl Broker {
         connection.standing_order.close();
         self.expiries.forget(connection);
         self.registry.leave(connection);
+        let detached = self.leave_inbox(&connection.session, false);
         self.leave_session(connection);
         self.count_sessions();
         Metrics::disconnected(reason);
@@ -230,7 +235,13 @@ impl Broker {
             // id a while longer than it has to.
             let _ = self.store.record_session_expiry(&connection.client_id, connection.epoch, expiry_s);
         }
-        Some(self.store.release(connection.client_id.clone(), connection.epoch, reason))
+        let released = self.store.release(connection.client_id.clone(), connection.epoch, reason);
+        let Some(detached) = detached else { return Some(released) };
+        // So that a client which has seen the close gets nothing again that it had acknowledged.
+        Some(Box::pin(async move {
+            detached.await;
+            released.await
+        }))
     }
 
     pub(crate) fn count_sessions(&self) {

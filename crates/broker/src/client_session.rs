@@ -6,17 +6,19 @@
 //!
 //! The lock is held for a few steps of the pure session and nothing else; no other lock is taken under it.
 
+mod inbox;
 mod moving;
 mod retained_first;
 
 use crate::{
+    inboxes::link::InboxLink,
     publish::backpressure::{Asked, Pressed, Spell},
     retained::held_back::{HeldBack, Overtaken},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, EVENTS_ROOT};
 use rollcall_session::{Delivery, Filled, LinkTerms, Offered, Outgoing, QueueLimits, Session};
-use rollcall_types::{BootTime, ClientId, Epoch, Incarnation};
+use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, QoS};
 use std::{
     fmt,
     net::IpAddr,
@@ -42,6 +44,7 @@ pub(crate) struct ClientSession {
     pub(crate) username: Arc<str>,
     /// Locked while the session goes from its connection to the store or back, so that it is in one of the two.
     pub(crate) place: Mutex<()>,
+    pub(crate) inbox: Option<Box<InboxLink>>,
     held: AtomicBool,
     /// Its client is away, or much waits for it.
     heavy: AtomicBool,
@@ -60,6 +63,7 @@ pub(crate) struct SessionIdentity {
 #[derive(Default)]
 struct Inner {
     session: Session,
+    reading: inbox::Reading,
     /// Number of the connection that holds it.
     holder: Option<u64>,
     served: Served,
@@ -145,7 +149,12 @@ impl ClientSession {
     pub(crate) fn new(number: u64, client_id: ClientId, username: Arc<str>) -> Self {
         let (held, heavy) = (AtomicBool::new(false), AtomicBool::new(true));
         let (place, inner, identity) = (Mutex::default(), Mutex::default(), Mutex::default());
-        ClientSession { number, client_id, username, place, held, heavy, inner, identity }
+        ClientSession { number, client_id, username, place, inbox: None, held, heavy, inner, identity }
+    }
+
+    /// Deliveries of this QoS come through its inbox, and not straight from a publisher.
+    pub(crate) fn reads_from_inbox(&self, qos: QoS) -> bool {
+        qos > QoS::AtMostOnce && self.has_inbox()
     }
 
     pub(crate) fn set_identity(&self, identity: SessionIdentity) {
@@ -183,14 +192,14 @@ impl ClientSession {
     pub(crate) fn resumable(&self, serving: Option<Incarnation>, now: BootTime) -> Option<Epoch> {
         let inner = self.inner.lock();
         let lives = !inner.over && inner.session.expiry_s() > 0 && serving == Some(inner.served.incarnation);
-        (lives && inner.kept_until.is_none_or(|until| now < until)).then_some(inner.served.epoch)
+        (lives && !self.has_inbox() && inner.kept_until.is_none_or(|until| now < until)).then_some(inner.served.epoch)
     }
 
     /// For how many seconds it is kept, where that is not what its claim said: the client changed it with its DISCONNECT, or
     /// the session is over.
     pub(crate) fn expiry_unlike_claimed(&self) -> Option<u32> {
         let inner = self.inner.lock();
-        let expiry_s = if inner.over { 0 } else { inner.session.expiry_s() };
+        let expiry_s = if inner.over && !self.has_inbox() { 0 } else { inner.session.expiry_s() };
         (expiry_s != inner.claimed_expiry_s).then_some(expiry_s)
     }
 
@@ -228,7 +237,11 @@ impl ClientSession {
     pub(crate) fn lend<R>(&self, connection: u64, to: impl FnOnce(Option<&mut Session>) -> R) -> R {
         let mut inner = self.inner.lock();
         let holds = !inner.over && inner.holder == Some(connection);
-        to(holds.then_some(&mut inner.session))
+        let result = to(holds.then_some(&mut inner.session));
+        let needs = inner.take_needs();
+        drop(inner);
+        self.ask_for(needs);
+        result
     }
 
     /// A live message: behind what is retained, if that is on its way. Where the node's memory is full, only in the place of
@@ -297,7 +310,9 @@ impl ClientSession {
             noticed.stalls += inner.session.take_stalls();
             if let Some(outgoing) = next {
                 let spell = if matches!(outgoing, Outgoing::Publish(_)) { inner.took(now) } else { None };
+                let needs = inner.take_needs();
                 drop(inner);
+                self.ask_for(needs);
                 ease(spell);
                 return Poll::Ready(outgoing);
             }
@@ -306,6 +321,9 @@ impl ClientSession {
             Some(waker) => waker.clone_from(cx.waker()),
             none => *none = Some(cx.waker().clone()),
         }
+        let needs = inner.take_needs();
+        drop(inner);
+        self.ask_for(needs);
         Poll::Pending
     }
 

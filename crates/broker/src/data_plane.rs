@@ -1,6 +1,6 @@
 //! What the HTTP data plane asks: messages of publishers that have no connection, by the same way as all others.
 
-use crate::{Broker, Published, metrics::DropReason, publish::WithoutConnection};
+use crate::{Broker, Published, metrics::DropReason, publish::origin::WithoutConnection};
 use async_trait::async_trait;
 use rollcall_contracts::{DataPlane, HttpPublisher, KeepAliveError, PublishError, PublishTaken};
 use rollcall_session::PublishVerdict;

@@ -5,7 +5,7 @@ use crate::{
     sessions::store::SessionStore,
 };
 use rollcall_contracts::{
-    Admission, ConnectionEnding, EndingKind, EnhancedAuthenticator, EventProgress, LeaseGate, OwnerLinks,
+    Admission, ConnectionEnding, EndingKind, EnhancedAuthenticator, EventProgress, InboxLog, LeaseGate, OwnerLinks,
     PeerPublisher, PresenceStore, RetainedStore, RouteBoard, SessionLinks,
 };
 use rollcall_session::Order;
@@ -33,6 +33,8 @@ pub struct Dependencies {
 pub struct Extensions {
     /// Announces subscriptions to the other nodes.
     pub routes: Option<Arc<dyn RouteBoard>>,
+    /// Keeps persistent sessions.
+    pub inboxes: Option<Arc<dyn InboxLog>>,
     /// Keeps retained messages.
     pub retained: Option<Arc<dyn RetainedStore>>,
     /// Reaches the connections of other nodes.

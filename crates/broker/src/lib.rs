@@ -8,8 +8,8 @@
 //!
 //! What does not belong here: bytes, codecs, sockets, Raft, the mesh, accounts.
 //!
-//! Sessions outlive their connections on this node until their expiry, and a CONNECT on this node resumes them; one on
-//! another node brings them there (`handover/fetch.rs`). A message of a
+//! A session that outlives its connection has an inbox in a replicated log (`inboxes/mod.rs`). Until the cluster has founded
+//! those, it waits in this node's memory, and a CONNECT on another node brings it there (`handover/fetch.rs`). A message of a
 //! shared subscription goes to one member in the cluster: the publisher's node chooses a node, that node a member.
 //!
 //! Start reading at `connect/mod.rs`, the way of a CONNECT; `connect/registry.rs` has the one slot per client id,
@@ -28,6 +28,7 @@ mod dependencies;
 mod drain;
 mod events;
 mod handover;
+mod inboxes;
 mod instance_limits;
 mod keep_alive;
 mod metrics;

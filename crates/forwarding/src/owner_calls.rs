@@ -123,10 +123,10 @@ where
 
 /// Hands over what a peer sends to a client of this node. A message has a number, by which it is known when it comes again;
 /// nodes of earlier versions give none.
-pub fn answer_point_to_point(broker: &Broker, request: &[u8]) -> Result<Bytes, String> {
+pub async fn answer_point_to_point(broker: &Broker, request: &[u8]) -> Result<Bytes, String> {
     let (to_client, number): (ToClient, Option<u64>) = payload::decode_with_tail(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&to_client.client_id).map_err(|e| e.to_string())?;
-    let taken = broker.deliver_to_client(&client_id, to_client.epoch, &Arc::new(to_client.message), number);
+    let taken = broker.deliver_to_client(&client_id, to_client.epoch, &Arc::new(to_client.message), number).await;
     payload::encode(&taken).map(Bytes::from).map_err(|e| e.to_string())
 }
 

@@ -19,6 +19,10 @@ pub struct MeshSessionLinks {
 
 #[async_trait]
 impl SessionLinks for MeshSessionLinks {
+    fn me(&self) -> NodeId {
+        self.groups.me()
+    }
+
     fn others(&self) -> Vec<NodeId> {
         self.forwarder.live()
     }

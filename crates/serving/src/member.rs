@@ -191,7 +191,8 @@ async fn serve_subscribers(broker: Arc<Broker>, sys_interval: Duration, stop: Ca
     };
     let expired = Arc::clone(&broker).end_expired();
     let events = Arc::clone(&broker).publish_session_events();
-    let serving = async { tokio::join!(retained, shared, events, system_topics, lag, expired) };
+    let inboxes = Arc::clone(&broker).serve_inboxes();
+    let serving = async { tokio::join!(inboxes, retained, shared, events, system_topics, lag, expired) };
     tokio::select! {
         biased;
         () = stop.cancelled() => {}

@@ -41,6 +41,7 @@ pub use packet::{
 pub use reason::ReasonCode;
 pub use refusal::ConnectRefusal;
 pub use state::delivery::{Delivery, OutgoingAlias, OutgoingPublish};
+pub use state::inbox::{InboxCursor, InboxStart, Report, ReportDue};
 pub use state::memory::{Kept, QueueMemory, Weighed};
 pub use state::queue::{Filled, Offered, Queue, QueueLimits};
 pub use state::session::{EXPIRY_NEVER_S, LinkTerms, Session};

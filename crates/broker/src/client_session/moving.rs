@@ -137,7 +137,8 @@ impl ClientSession {
 
 impl Inner {
     fn belongs_to(&self, wanted: Wanted) -> bool {
-        wanted.serving == Some(self.served.incarnation)
+        self.session.inbox().is_none()
+            && wanted.serving == Some(self.served.incarnation)
             && self.served.epoch < wanted.before
             && wanted.last <= self.claimed.max(self.served.epoch)
     }

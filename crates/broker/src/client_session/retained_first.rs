@@ -97,6 +97,7 @@ impl ClientSession {
     }
 
     fn let_go_if(&self, is_over: impl FnOnce(&mut HeldBack) -> bool, limits: QueueLimits, now: BootTime) -> usize {
+        self.resume_reading();
         let (dropped, waker, spell) = {
             let mut inner = self.inner.lock();
             if !inner.held_back.as_mut().is_some_and(|held_back| is_over(held_back)) {

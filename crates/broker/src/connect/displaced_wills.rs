@@ -3,7 +3,7 @@
 //!
 //! Each node delivers wills that are due for another reason to its own subscribers (`retained/mod.rs`).
 
-use crate::{Broker, publish::WithoutConnection};
+use crate::{Broker, publish::origin::WithoutConnection};
 use parking_lot::Mutex;
 use rollcall_contracts::ClaimGranted;
 use rollcall_types::{ClientId, Message};

@@ -115,13 +115,20 @@ impl Broker {
             self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
         }
         let fresh = FreshClaim::new(self, client_id.clone(), granted.epoch);
-        let (turn, resumable) = self.session_to_resume(&session_request, before, &granted, turn).await?;
+        let (turn, resumable, inbox) = if granted.session.is_some() && self.inbox_log().is_some() {
+            let (turn, inbox) = self.open_inbox(&session_request, before, (granted, incarnation), turn).await?;
+            (turn, inbox.as_ref().map(|inbox| inbox.session.clone()), inbox)
+        } else {
+            let (turn, resumable) = self.session_to_resume(&session_request, before, &granted, turn).await?;
+            (turn, resumable, None)
+        };
         self.await_displaced_will(&client_id, &granted).await;
         fresh.entered();
         // From here to the end nothing waits, so that a dropped future cannot leave a claim behind.
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let served = Served { epoch: granted.epoch, incarnation };
-        let (session, session_present) = self.session_for(session_request, resumable, number, served);
+        let (session, goes_on) = self.session_for(session_request, resumable, number, served);
+        let session_present = goes_on && inbox.as_ref().is_none_or(|inbox| inbox.resumed);
         let connection = Arc::new(Connection::new(
             Identity {
                 number,
@@ -155,6 +162,9 @@ impl Broker {
         // What was allowed when the session last had a connection, or when this one was let in, may be no more.
         if session_present || self.admission.access_version() != access_version {
             self.recheck(&connection);
+        }
+        if let Some(inbox) = inbox {
+            self.go_on_with(&connection, &inbox);
         }
         self.still_ours(connection, session_present, &granted, incarnation)
     }
@@ -234,7 +244,11 @@ impl Broker {
         let (last, partition) = (on_record.epoch, on_record.partition);
         let is_elsewhere = last > here.as_ref().map(|(_, served_under)| *served_under);
         let is_kept = session_request.terms.session_expiry_s > 0;
-        if is_elsewhere && is_kept && self.may_be_out_of_reach(&session_request.client_id).await {
+        if is_elsewhere
+            && is_kept
+            && self.inbox_log().is_none()
+            && self.may_be_out_of_reach(&session_request.client_id).await
+        {
             return Err(ConnectRefusal::SessionsUnavailable);
         }
         Ok(Before { here, last, partition })
@@ -263,7 +277,7 @@ impl Broker {
     }
 
     /// The session that was served under the claim before this one, here or from another node: any other is out of date.
-    async fn session_to_resume(
+    pub(crate) async fn session_to_resume(
         self: &Arc<Self>,
         session_request: &SessionRequest,
         Before { here, last, partition }: Before,
@@ -364,7 +378,7 @@ impl Broker {
 }
 
 /// What was known of a client's session before its claim.
-struct Before {
+pub(crate) struct Before {
     /// The one of this node, with the epoch it was last served under.
     here: Here,
     /// Epoch of the last claim on record.

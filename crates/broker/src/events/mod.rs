@@ -8,14 +8,19 @@
 pub(crate) mod gaps;
 pub(crate) mod system_topics;
 
+use crate::publish::origin::WithoutConnection;
 use crate::{
     Broker, Connection, client_session::ClientSession, metrics::DropReason, publish::backpressure::Slow,
     subscriptions::Granted,
 };
+use futures_util::FutureExt;
 use parking_lot::Mutex;
-use rollcall_contracts::{CertificateEvent, PendingAcks, SessionEnded, SessionEvent, SubscriptionChange, Unserved};
+use rollcall_contracts::{
+    CertificateEvent, FanOut, PendingAcks, SessionEnded, SessionEvent, SubscriptionChange, Unserved,
+};
+use rollcall_inbox::EndedSession;
 use rollcall_routing::hash_of_client;
-use rollcall_types::{ClientId, Home, Message, MessageProperties, QoS};
+use rollcall_types::{ClientId, Epoch, Home, Message, MessageProperties, QoS};
 use std::{
     collections::BTreeSet,
     fmt,
@@ -111,19 +116,22 @@ impl Broker {
 
     /// A session ended and took so many subscriptions along. Never waits.
     pub(crate) fn subscriptions_ended(&self, session: &ClientSession, subscriptions: usize) {
-        if subscriptions == 0 {
-            return;
+        let (client_id, username) = (&session.client_id, &session.username);
+        if subscriptions > 0 {
+            self.session_ended(client_id, username, session.epoch(), subscriptions);
         }
-        self.queue_event(SessionEnded::TOPIC, &session.client_id, |at_ms| {
-            SessionEnded {
-                client_id: &session.client_id,
-                username: &session.username,
-                node: &self.config.node_name,
-                subscriptions,
-                epoch: session.epoch(),
-                at_ms,
-            }
-            .to_json()
+    }
+
+    /// The same of sessions that an inbox group has ended.
+    pub fn sessions_ended(&self, sessions: Vec<EndedSession>) {
+        for ended in sessions.iter().filter(|ended| ended.subscriptions > 0) {
+            self.session_ended(&ended.client_id, &ended.username, ended.epoch, ended.subscriptions as usize);
+        }
+    }
+
+    fn session_ended(&self, client_id: &ClientId, username: &str, epoch: Epoch, subscriptions: usize) {
+        self.queue_event(SessionEnded::TOPIC, client_id, |at_ms| {
+            SessionEnded { client_id, username, node: &self.config.node_name, subscriptions, epoch, at_ms }.to_json()
         });
     }
 
@@ -136,7 +144,7 @@ impl Broker {
     /// Queues an event for whoever wants it, on any node; nothing is made of it where nobody does.
     fn queue_event(&self, topic: &str, about: &ClientId, json: impl FnOnce(u64) -> String) {
         let spread = self.peers.spread_about(topic, about);
-        if spread.peers.is_empty() && !self.subscriptions.has_match(topic) {
+        if spread.peers.is_empty() && spread.inboxes.is_empty() && !self.subscriptions.has_match(topic) {
             return;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -157,7 +165,13 @@ impl Broker {
                 Some(_) = unanswered.join_next(), if !unanswered.is_empty() => {}
                 queued = waiting.recv(), if unanswered.len() < UNANSWERED_MAX => {
                     let Some(QueuedEvent { about, message }) = queued else { return };
-                    let charge = self.publish_session_event(&about, &message).await;
+                    let mut spread = self.peers.spread_about(&message.topic, &about);
+                    if let Some(incarnation) = self.lease.serving().filter(|_| !spread.inboxes.is_empty()) {
+                        let from = WithoutConnection { incarnation, client_id: about.clone() };
+                        let written = self.write_to_inboxes(&from, &message, 0, std::mem::take(&mut spread.inboxes));
+                        unanswered.spawn(written.map(drop));
+                    }
+                    let charge = self.publish_session_event(&about, &message, spread).await;
                     if charge.nodes > 0 {
                         let broker = self.clone();
                         unanswered.spawn(async move {
@@ -171,8 +185,7 @@ impl Broker {
         }
     }
 
-    async fn publish_session_event(&self, about: &ClientId, message: &Arc<Message>) -> PendingAcks {
-        let spread = self.peers.spread_about(&message.topic, about);
+    async fn publish_session_event(&self, about: &ClientId, message: &Arc<Message>, spread: FanOut) -> PendingAcks {
         let mut slow = Slow::of_all();
         let unserved = self.deliver(message, None, &spread.here, &mut slow).unserved;
         for group in unserved {

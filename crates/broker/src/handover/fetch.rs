@@ -274,7 +274,7 @@ async fn take(
 
 /// Whatever was published before reaches the node before this returns. A silent node may still have some of it, until it
 /// answers or is counted out.
-async fn flush_all(links: &dyn SessionLinks, node: NodeId) -> Result<(), SessionsUnavailable> {
+pub(crate) async fn flush_all(links: &dyn SessionLinks, node: NodeId) -> Result<(), SessionsUnavailable> {
     let request = Request::Flush { to: node };
     let flushed = async |other| {
         for _ in 0..FLUSHES_ASKED {

@@ -99,13 +99,13 @@ impl Broker {
     }
 
     /// What was last served under exactly this epoch, or left behind by it.
-    fn wanted_under(&self, epoch: Epoch) -> Wanted {
+    pub(crate) fn wanted_under(&self, epoch: Epoch) -> Wanted {
         self.wanted(epoch, Epoch(epoch.0.saturating_add(1)))
     }
 
     /// Its connection, if there is one, leaves: a later claim stands. False when the session is not the one that is wanted, or
     /// ends with its connection.
-    fn take_from_connection(&self, session: &Arc<ClientSession>, wanted: Wanted) -> bool {
+    pub(crate) fn take_from_connection(&self, session: &Arc<ClientSession>, wanted: Wanted) -> bool {
         let place = session.place.lock();
         let Some(left) = session.leave_holder(wanted, self.lease.now()) else { return false };
         let epoch = session.epoch();
@@ -176,7 +176,7 @@ impl Broker {
 
     /// Waits, not for long, for the verdicts of what the client published last. What is copied counts only while this node
     /// holds its lease: once it is counted out, the others acknowledge messages that never came here.
-    async fn settled(
+    pub(crate) async fn settled(
         &self,
         session: &ClientSession,
         copy: impl Fn() -> Result<Copied, NotCopied>,

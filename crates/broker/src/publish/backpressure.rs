@@ -30,6 +30,11 @@ const EVENTS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Pressed sessions of this node that one acknowledgement waits for; it does not wait for more of them.
 const WAITED_FOR_MAX: usize = 16;
 
+/// The wait for a queue whose upper half is so many thousandths full.
+pub(crate) fn wait_for_pressure(pressure: u32) -> Duration {
+    WAIT_MAX * pressure / 1000 * pressure / 1000
+}
+
 /// The time in which one session is pressed, from the first message that finds it so until it is eased.
 #[derive(Debug)]
 pub(crate) struct Spell {
@@ -160,7 +165,7 @@ impl Slow {
     /// square of the pressure: a burst that is a little over the half costs next to nothing, and a full queue the whole
     /// wait.
     pub(crate) fn wait_elsewhere(&self) -> Option<Duration> {
-        (!self.is_none()).then(|| WAIT_MAX * self.pressure / 1000 * self.pressure / 1000)
+        (!self.is_none()).then(|| wait_for_pressure(self.pressure))
     }
 
     /// The wait of a publisher on this node, or of an event, which begins now: until each session is eased or

@@ -1,7 +1,9 @@
 //! The way of a message: from a client to this node's sessions and the other nodes, and to a session's queue.
 
 pub(crate) mod backpressure;
+pub(crate) mod deliver;
 pub(crate) mod message_rate;
+pub(crate) mod origin;
 pub(crate) mod point_to_point;
 pub(crate) mod rate_wait;
 pub(crate) mod redispatch;
@@ -9,20 +11,21 @@ pub(crate) mod verdict;
 
 use crate::{
     Broker, Connection,
-    client_session::{ClientSession, Over},
+    inboxes::write::ROOM_WITHIN,
     metrics::DropReason,
     publish::{
         backpressure::Slow,
+        deliver::Delivered,
+        origin::{Client, Origin},
         rate_wait::wait_ms,
         redispatch::not_here,
         verdict::{BeforeDelivery, LaterVerdict, Published},
     },
-    subscriptions::Wanted,
 };
-use rollcall_contracts::{Account, Asked, EVENTS_ROOT, NodeDelivery, PendingAcks};
-use rollcall_routing::hash_of_client;
-use rollcall_session::{ClientLimit, Delivery, Offered, PublishVerdict, QueueLimits, Receipt};
-use rollcall_types::{BootTime, ClientId, Incarnation, Message, QoS};
+use rollcall_contracts::{Account, Asked, FanOut, PendingAcks};
+
+use rollcall_session::{ClientLimit, PublishVerdict, Receipt};
+use rollcall_types::{Incarnation, Message, QoS};
 use std::{
     future::Future,
     net::IpAddr,
@@ -33,61 +36,6 @@ use std::{
 
 /// What clients may not publish under: the broker's own topics, and what no subscription can ever match (MQTT 5.0, 4.8.2).
 const RESERVED: [&str; 3] = ["$events", "$SYS", "$share"];
-
-/// What became of a message on this node.
-pub(crate) struct Delivered {
-    /// Somebody here wanted it.
-    pub(crate) matched: bool,
-    /// Shared groups that nobody here could take it for.
-    pub(crate) unserved: Vec<Arc<str>>,
-}
-
-/// Whose message it is, as far as that matters once it is admitted.
-pub(crate) trait Origin: Clone + Send + Sync + 'static {
-    /// The publisher's session, which may not want its own messages.
-    fn session(&self) -> Option<&ClientSession>;
-
-    /// What the message is handed on under: what the other nodes say counts only while its lease is valid.
-    fn incarnation(&self) -> Incarnation;
-
-    /// Hash of the publisher's client id, for shared subscriptions that go by it.
-    fn client_hash(&self) -> u64;
-}
-
-impl Origin for Arc<Connection> {
-    fn session(&self) -> Option<&ClientSession> {
-        Some(&self.session)
-    }
-
-    fn incarnation(&self) -> Incarnation {
-        self.incarnation
-    }
-
-    fn client_hash(&self) -> u64 {
-        hash_of_client(self.client_id.as_str())
-    }
-}
-
-/// A publisher that has no MQTT connection.
-#[derive(Clone)]
-pub(crate) struct WithoutConnection {
-    pub(crate) incarnation: Incarnation,
-    pub(crate) client_id: ClientId,
-}
-
-impl Origin for WithoutConnection {
-    fn session(&self) -> Option<&ClientSession> {
-        None
-    }
-
-    fn incarnation(&self) -> Incarnation {
-        self.incarnation
-    }
-
-    fn client_hash(&self) -> u64 {
-        hash_of_client(self.client_id.as_str())
-    }
-}
 
 /// Resolves when no slow consumer of this node is waited for any more.
 type Eased = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -103,17 +51,27 @@ struct TakenHere {
 impl Broker {
     /// A client publishes. Charged before anything else is done for it; never waits. Unless something has to come first,
     /// the sessions of this node have taken charge when it returns.
-    pub fn publish(self: &Arc<Self>, from: &Arc<Connection>, message: &Arc<Message>) -> Published {
+    pub fn publish(
+        self: &Arc<Self>,
+        from: &Arc<Connection>,
+        message: &Arc<Message>,
+        receipt: Option<Receipt>,
+    ) -> Published {
         if let Err(verdict) = self.admit_publish(from, message) {
             return Published::Now(verdict);
         }
-        self.hand_on(from, message, message.qos != QoS::AtMostOnce)
+        self.hand_on(&Client(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
     }
 
     /// Hands on a message that was admitted before, now that there is room for it ([`Broker::room_to_publish`]) or what had to
     /// come first was not possible: neither counted nor charged again.
-    pub fn publish_again(self: &Arc<Self>, from: &Arc<Connection>, message: &Arc<Message>) -> Published {
-        self.hand_on(from, message, message.qos != QoS::AtMostOnce)
+    pub fn publish_again(
+        self: &Arc<Self>,
+        from: &Arc<Connection>,
+        message: &Arc<Message>,
+        receipt: Option<Receipt>,
+    ) -> Published {
+        self.hand_on(&Client(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
     }
 
     /// A message that is admitted goes its way. `acknowledged`: its publisher hears what becomes of it.
@@ -123,6 +81,22 @@ impl Broker {
         message: &Arc<Message>,
         acknowledged: bool,
     ) -> Published {
+        if message.qos > QoS::AtMostOnce
+            && let Some(known) = self.peers.inbox_routes_pending()
+        {
+            let (broker, from, message) = (self.clone(), from.clone(), message.clone());
+            return Published::First(BeforeDelivery(Box::pin(async move {
+                match known.await {
+                    true => broker.route(&from, &message, acknowledged),
+                    false => Published::Now(PublishVerdict::Unavailable { may_have_happened: false }),
+                }
+            })));
+        }
+        self.route(from, message, acknowledged)
+    }
+
+    /// The same once this node knows which inbox groups want what.
+    fn route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>, acknowledged: bool) -> Published {
         if point_to_point::target(&message.topic).is_some() || (message.retain && acknowledged) {
             let (broker, from, message) = (self.clone(), from.clone(), message.clone());
             return Published::First(BeforeDelivery(Box::pin(
@@ -202,16 +176,44 @@ impl Broker {
         })
     }
 
-    /// To the subscribers here and to the other nodes. Where a peer's queue is full, that comes first: it is how the
-    /// publisher is slowed down.
+    /// To everybody who wants it. Where the queue to a peer or an inbox group is full, that comes first: it is how the publisher
+    /// is slowed down.
     fn spread<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> Published {
-        let client_hash = from.client_hash();
-        let mut spread = self.peers.spread(&message.topic, message.qos, client_hash);
+        let mut spread = self.peers.spread(&message.topic, message.qos, from.client_hash());
         if message.qos == QoS::ExactlyOnce {
             spread = spread.of_message(self.next_message.fetch_add(1, Ordering::Relaxed).max(1));
         }
+        let noted = from.to_note().and_then(|packet_id| Some((from.connection()?.clone(), packet_id)));
+        if spread.inboxes.is_empty() && noted.is_none() {
+            return self.spread_to_nodes(from, message, spread);
+        }
+        let (wanting, id) = (std::mem::take(&mut spread.inboxes), spread.here.id);
+        let room = match &noted {
+            // Nothing can be noted any more, and the client will send it again.
+            Some((connection, _)) if connection.session.is_over() => return Published::Now(PublishVerdict::Failed),
+            Some((connection, _)) => self.inbox_room(connection.session.inbox.iter().map(|link| link.group.id)),
+            None => self.inbox_room(wanting.iter().map(|(group, _)| *group)),
+        };
+        if let Some(room) = room {
+            let (broker, from, message) = (self.clone(), from.clone(), message.clone());
+            return Published::First(BeforeDelivery(Box::pin(async move {
+                match tokio::time::timeout(ROOM_WITHIN, room).await {
+                    Ok(()) => broker.spread(&from, &message),
+                    Err(_) => Published::Now(PublishVerdict::Failed),
+                }
+            })));
+        }
+        let direct = self.spread_to_nodes(from, message, spread);
+        let Some(noted) = noted else { return direct.and(self.write_to_inboxes(from, message, id, wanting)) };
+        let (broker, message) = (self.clone(), message.clone());
+        direct.then(move |direct| broker.accept(noted, (message, id), wanting, direct))
+    }
+
+    /// To the sessions that get it directly, here and on the other nodes.
+    fn spread_to_nodes<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>, spread: FanOut) -> Published {
+        let (client_hash, session) = (from.client_hash(), from.connection().map(|connection| &*connection.session));
         let mut slow = Slow::default();
-        let Delivered { matched, unserved } = self.deliver(message, from.session(), &spread.here, &mut slow);
+        let Delivered { matched, unserved } = self.deliver(message, session, &spread.here, &mut slow);
         let matched = matched || !spread.peers.is_empty();
         if message.qos == QoS::AtMostOnce {
             self.peers.publish_to_peers(message.clone(), spread.peers);
@@ -320,115 +322,6 @@ impl Broker {
             Asked { qos: message.qos, retain: message.retain, ..Asked::publish(client_id, &message.topic, source) };
         !is_reserved(&message.topic) && self.admission.may(account, &asked)
     }
-
-    /// Queues a part of a message for every matching session of this node, once each. A shared subscription whose member
-    /// cannot take it goes to another one; where none can, its group is given back, or the message dropped for it at QoS 0. Sessions that are
-    /// pressed by it are noted.
-    pub(crate) fn deliver(
-        &self,
-        message: &Arc<Message>,
-        from: Option<&ClientSession>,
-        part: &NodeDelivery,
-        slow: &mut Slow,
-    ) -> Delivered {
-        let (wanted, matched) = self.subscriptions.wanted(message, from, part);
-        let now = self.lease.now();
-        // A member may have left since its node was chosen.
-        let missing = |named: &&Arc<str>| !wanted.iter().any(|one| one.group.as_ref() == Some(*named));
-        let mut unserved: Vec<Arc<str>> = part.groups.iter().filter(missing).cloned().collect();
-        for Wanted { session, qos, retain_as_published, subscription_ids, group } in wanted {
-            let delivery = Delivery {
-                retain: message.retain && retain_as_published,
-                subscription_ids,
-                group: group.clone(),
-                id: part.id,
-                ..Delivery::new(message.clone(), qos.min(message.qos), now)
-            };
-            match group {
-                None => drop(self.queue(&session, delivery, now, slow)),
-                Some(group) if self.queue_shared(&session, delivery, part.client_hash, now, slow) => drop(group),
-                Some(group) => unserved.push(group),
-            }
-        }
-        if message.qos == QoS::AtMostOnce {
-            unserved.drain(..).for_each(|_| self.metrics.dropped(DropReason::NoMember));
-        }
-        Delivered { matched, unserved }
-    }
-
-    /// Charges one delivery. At QoS 0 there may be no room for it, which is counted; what was acknowledged is delivered
-    /// whatever the quota says, and owed.
-    pub(crate) fn charge_delivery(&self, qos: QoS) -> bool {
-        if qos > QoS::AtMostOnce {
-            self.admission.owe(1);
-            return true;
-        }
-        let admitted = self.admission.charge(1).is_ok();
-        if !admitted {
-            self.metrics.dropped(DropReason::OverQuota);
-        }
-        admitted
-    }
-
-    /// Charges and queues one delivery. True when it is in a queue; what is not is counted.
-    pub(crate) fn queue(&self, session: &ClientSession, delivery: Delivery, now: BootTime, slow: &mut Slow) -> bool {
-        if !self.charge_delivery(delivery.qos) {
-            self.note_missed(session, is_event(&delivery));
-            return false;
-        }
-        let (qos, taken) = (delivery.qos, self.put(session, delivery, now, slow));
-        if !taken {
-            let away = qos == QoS::AtMostOnce && !session.is_held();
-            self.metrics.dropped(if away { DropReason::ClientAway } else { DropReason::QueueFull });
-        }
-        taken
-    }
-
-    /// Queues one delivery that was charged already. True when it is in the queue.
-    pub(crate) fn put(&self, session: &ClientSession, mut delivery: Delivery, now: BootTime, slow: &mut Slow) -> bool {
-        let (qos, is_event) = (delivery.qos, is_event(&delivery));
-        let asked = slow.asks(qos);
-        let is_heavy = session.is_heavy();
-        let is_full = is_heavy && self.is_memory_full();
-        if is_heavy {
-            delivery.kept = Some(slow.weigh(&delivery.message, &self.memory));
-        }
-        let offered = session.deliver(delivery, self.queue_limits(), is_full, now, asked).map(|(offered, pressed)| {
-            if let Some(pressed) = pressed {
-                slow.note(pressed, now, &self.metrics);
-            }
-            offered
-        });
-        if is_full && offered != Ok(Offered::NotKept) {
-            self.metrics.limited("queue_memory_bytes");
-        }
-        match offered {
-            Ok(Offered::Queued) => {}
-            Ok(Offered::QueuedInsteadOf(dropped)) => {
-                (0..dropped).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
-                self.note_missed(session, is_event);
-            }
-            Ok(Offered::Full | Offered::NotKept) | Err(Over) => {
-                self.note_missed(session, is_event);
-                return false;
-            }
-        }
-        self.metrics.sent(qos);
-        true
-    }
-
-    /// Messages for clients that are away or slow take up as much as they may.
-    pub(crate) fn is_memory_full(&self) -> bool {
-        self.memory.used() >= self.config.queue_memory_bytes
-    }
-
-    pub(crate) fn queue_limits(&self) -> QueueLimits {
-        QueueLimits { messages: self.config.client_queue_messages, bytes: self.config.client_queue_bytes }
-    }
-}
-
-fn is_event(delivery: &Delivery) -> bool {
-    delivery.message.topic.starts_with(EVENTS_ROOT)
 }
 
 /// Whether the topic is a reserved one, or below it.

@@ -21,6 +21,14 @@ pub(crate) fn target(topic: &str) -> Option<&str> {
     (mark == MARK && !first.is_empty() && !first.starts_with('$') && !client.is_empty()).then_some(client)
 }
 
+/// Waits for the commit of a message that went to the connection's inbox.
+async fn is_kept(connection: &Connection, message: &Message) -> bool {
+    match connection.session.reads_from_inbox(message.qos).then(|| connection.committed()).flatten() {
+        Some(committed) => committed.await,
+        None => true,
+    }
+}
+
 impl Broker {
     /// Sends the message to the client's connection. A client that is not online, or goes at this moment, gets nothing.
     /// One on this node that is pressed is noted.
@@ -29,8 +37,12 @@ impl Broker {
         let Ok(status) = self.store.status(client_id.clone()).await else { return self.unreachable() };
         let (true, Some(epoch)) = (status.online, status.epoch) else { return self.no_receiver() };
         let here = self.connection_of_epoch(&client_id, epoch);
-        if here.is_some_and(|connection| self.queue_to(&connection, message, slow)) {
-            return PublishVerdict::Accepted { matched: true };
+        if let Some(connection) = here.filter(|connection| self.queue_to(connection, message, slow)) {
+            return if is_kept(&connection, message).await {
+                PublishVerdict::Accepted { matched: true }
+            } else {
+                self.in_doubt()
+            };
         }
         let (Some(node), Some(owners)) = (status.node, self.owners.as_ref()) else { return self.no_receiver() };
         match owners.deliver_to_owner(&node, &client_id, epoch, message.clone()).await {
@@ -52,7 +64,7 @@ impl Broker {
 
     /// Gives the message to the connection of that epoch, if it is here. True when it took it, which it does once for each
     /// number.
-    pub fn deliver_to_client(
+    pub async fn deliver_to_client(
         &self,
         client_id: &ClientId,
         epoch: Epoch,
@@ -60,7 +72,11 @@ impl Broker {
         number: Option<u64>,
     ) -> bool {
         let Some(connection) = self.connection_of_epoch(client_id, epoch) else { return false };
-        let take = || self.queue_to(&connection, message, &mut Slow::default());
+        self.queue_once(&connection, message, number) && is_kept(&connection, message).await
+    }
+
+    fn queue_once(&self, connection: &Connection, message: &Arc<Message>, number: Option<u64>) -> bool {
+        let take = || self.queue_to(connection, message, &mut Slow::default());
         let Some(number) = number else { return take() };
         // Locked until it is done: the same may come again meanwhile.
         let mut taken = connection.taken_by_number.lock();

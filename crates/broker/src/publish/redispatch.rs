@@ -79,7 +79,7 @@ impl Broker {
     ) -> bool {
         for attempt in 0..MEMBERS_TRIED {
             let Some(Wanted { session, qos, retain_as_published, subscription_ids, group }) =
-                self.subscriptions.member(group, client_hash, tried + attempt)
+                self.subscriptions.member(group, message.qos, client_hash, tried + attempt)
             else {
                 return false;
             };
@@ -107,7 +107,7 @@ impl Broker {
             let Unserved { group, client_hash, .. } = &unserved;
             let failed = match home {
                 Home::Here => !self.queue_for_member(message, (group, *client_hash), 0, self.lease.now(), &mut slow),
-                Home::Inboxes(_) => true,
+                Home::Inboxes(inboxes) => !self.offer_to_members(inboxes, message, &unserved).await,
                 Home::Peer(node) => {
                     let part =
                         NodeDelivery { groups: vec![group.clone()], client_hash: *client_hash, ..NodeDelivery::none() };

@@ -1,5 +1,6 @@
 //! What a publisher hears of its message, now or later.
 
+use futures_util::future::BoxFuture;
 use rollcall_session::PublishVerdict;
 use std::{
     fmt,
@@ -39,6 +40,31 @@ impl fmt::Debug for BeforeDelivery {
 }
 
 impl Published {
+    /// Goes on once the message is handed on, with `Now` or `Later`.
+    pub(crate) fn then(mut self, next: impl FnOnce(Published) -> Published + Send + 'static) -> Published {
+        if !matches!(self, Published::First(_)) {
+            return next(self);
+        }
+        Published::First(BeforeDelivery(Box::pin(async move {
+            while let Published::First(first) = self {
+                self = first.await;
+            }
+            next(self)
+        })))
+    }
+
+    /// Accepted only if others who want the message have it, too.
+    pub(crate) fn and(self, others: BoxFuture<'static, bool>) -> Published {
+        self.then(|published| {
+            let all = match published {
+                Published::Now(PublishVerdict::Accepted { .. }) => others,
+                Published::Later(later) => Box::pin(async move { later.all.await && others.await }),
+                refused => return refused,
+            };
+            Published::Later(LaterVerdict { matched: true, all })
+        })
+    }
+
     /// The verdict, however long it takes.
     pub async fn verdict(self) -> PublishVerdict {
         let mut published = self;

@@ -57,12 +57,12 @@ pub(crate) enum Asked {
 
 /// A subscription that is to get what is retained.
 pub(crate) struct RetainedRequest {
-    connection: Arc<Connection>,
-    filter: String,
+    pub(super) connection: Arc<Connection>,
+    pub(super) filter: String,
     qos: QoS,
     subscription_id: Option<NonZeroU32>,
     /// Where the next page begins.
-    next: RetainedPlace,
+    pub(super) next: RetainedPlace,
     /// When it was made.
     asked: Instant,
     /// Since when it waits for a message that may come live.
@@ -101,13 +101,14 @@ impl RetainedRequest {
         filter: String,
         qos: QoS,
         subscription_id: Option<NonZeroU32>,
+        next: RetainedPlace,
     ) -> Self {
         RetainedRequest {
             connection,
             filter,
             qos,
             subscription_id,
-            next: RetainedPlace::default(),
+            next,
             asked: Instant::now(),
             expects_live: None,
             progress: Instant::now(),
@@ -122,7 +123,7 @@ impl RetainedRequest {
 
     /// Whether a message that was kept so long ago is to be looked at again later, since it may come live. Whoever publishes
     /// is answered, and the message handed on, a little after it is kept.
-    fn expects_live(&mut self, kept_ago: Duration) -> bool {
+    pub(super) fn expects_live(&mut self, kept_ago: Duration) -> bool {
         let may_come = kept_ago < LIVE_WITHIN && kept_ago <= self.asked.elapsed() + ON_ITS_WAY;
         // No longer either for a topic that is written all the time.
         let expects = may_come && self.expects_live.get_or_insert_with(Instant::now).elapsed() < LIVE_WITHIN;
@@ -196,6 +197,9 @@ impl Broker {
 
     /// A subscription is served: live messages wait for it no more, and the next one of the same connection follows.
     fn next_of_connection(&self, scheduler: &mut Scheduler, served: &RetainedRequest) {
+        if let Some(link) = served.connection.session.inbox.as_ref().filter(|_| served.qos > QoS::AtMostOnce) {
+            link.end_copies(&served.filter);
+        }
         self.let_go(&served.connection);
         let number = served.connection.number;
         match scheduler.behind.get_mut(&number).and_then(VecDeque::pop_front) {
@@ -229,7 +233,7 @@ impl Broker {
         }
         session.read_retained();
         let after = match timeout(READ_WITHIN, store.matching(&request.filter, request.next.clone())).await {
-            Ok(Ok(page)) => self.queue_page(page, request),
+            Ok(Ok(page)) => self.queue_page(page, request).await,
             Ok(Err(error)) => {
                 tracing::debug!(%error, "retained messages cannot be read now");
                 self.rest_or_give_up(request)
@@ -243,25 +247,34 @@ impl Broker {
         after
     }
 
-    fn queue_page(&self, page: RetainedPage, mut request: Box<RetainedRequest>) -> After {
+    async fn queue_page(&self, page: RetainedPage, mut request: Box<RetainedRequest>) -> After {
         if page.messages.is_empty() {
             request.progresses();
         }
         let mut recent = page.recent.into_iter().peekable();
-        let mut last = None;
-        for (place, message) in page.messages.into_iter().enumerate() {
-            let kept_ago = recent.next_if(|(recent, _)| *recent == place).map(|(_, ago)| ago);
-            let message = Arc::new(message);
-            match self.queue_retained(&mut request, &message, kept_ago) {
-                Ok(true) => {
-                    request.progresses();
-                    last = Some(message);
-                }
-                Ok(false) => {
-                    if let Some(last) = last {
+        let mut kept_ago = |place| recent.next_if(|(recent, _)| *recent == place).map(|(_, ago)| ago);
+        let messages =
+            page.messages.into_iter().enumerate().map(|(place, message)| (Arc::new(message), kept_ago(place)));
+        let messages: Vec<_> = messages.collect();
+        let (session, granted) = (request.connection.session.clone(), request.qos);
+        let is_copied = |message: &Message| session.reads_from_inbox(granted.min(message.qos));
+        let mut done = 0;
+        while let Some((message, kept_ago)) = messages.get(done) {
+            let copies = messages[done..].iter().take_while(|(message, _)| is_copied(message)).count();
+            let taken = match copies {
+                0 => self.queue_retained(&mut request, message, *kept_ago).map(usize::from),
+                _ => request.copy_to_inbox(&messages[done..done + copies]).await,
+            };
+            match taken {
+                Ok(0) => {
+                    if let Some((last, _)) = messages[..done].last() {
                         request.next = RetainedPlace::behind(request.next.partition, &last.topic);
                     }
-                    return After::Rest(request);
+                    return if copies > 0 { self.rest_or_give_up(request) } else { After::Rest(request) };
+                }
+                Ok(taken) => {
+                    request.progresses();
+                    done += taken;
                 }
                 Err(Over) => return After::Over(request),
             }

@@ -3,6 +3,7 @@
 //! A new subscription leaves a request in a bounded queue, and live messages wait behind what it is to get, for a moment
 //! (`held_back.rs`). Who serves it is `delivery.rs`.
 
+pub(crate) mod copies;
 pub(crate) mod delivery;
 pub(crate) mod held_back;
 
@@ -13,10 +14,10 @@ use crate::{
     retained::delivery::{Asked, RetainedRequest},
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{NodeDelivery, RetainError, RetainedStore, Unserved};
+use rollcall_contracts::{NodeDelivery, RetainError, RetainedPlace, RetainedStore, Unserved};
 use rollcall_routing::hash_of_client;
 use rollcall_session::{PublishVerdict, RequestedSubscription};
-use rollcall_types::{ClientId, Message};
+use rollcall_types::{ClientId, Message, QoS};
 use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -69,19 +70,30 @@ impl Broker {
     ) {
         for RequestedSubscription { filter, qos, .. } in filters {
             self.send_system_topics(connection, &filter, subscription_id);
-            if self.retained.store.is_none() {
-                continue;
-            }
-            self.hold_back(connection);
-            let permit = self.retained.permits.clone().try_acquire_owned().ok();
-            let request =
-                permit.map(|permit| RetainedRequest::new(connection.clone(), permit, filter, qos, subscription_id));
-            if request
-                .is_none_or(|request| self.retained.asked.try_send(Asked::RetainedRequest(Box::new(request))).is_err())
-            {
-                self.metrics.dropped(DropReason::RetainedUnavailable);
-                self.let_go(connection);
-            }
+            self.request_retained(connection, filter, qos, subscription_id, RetainedPlace::default());
+        }
+    }
+
+    pub(crate) fn request_retained(
+        &self,
+        connection: &Arc<Connection>,
+        filter: String,
+        qos: QoS,
+        subscription_id: Option<NonZeroU32>,
+        from: RetainedPlace,
+    ) {
+        if self.retained.store.is_none() {
+            return;
+        }
+        self.hold_back(connection);
+        let permit = self.retained.permits.clone().try_acquire_owned().ok();
+        let request =
+            permit.map(|permit| RetainedRequest::new(connection.clone(), permit, filter, qos, subscription_id, from));
+        if request
+            .is_none_or(|request| self.retained.asked.try_send(Asked::RetainedRequest(Box::new(request))).is_err())
+        {
+            self.metrics.dropped(DropReason::RetainedUnavailable);
+            self.let_go(connection);
         }
     }
 
@@ -120,7 +132,13 @@ impl Broker {
         for group in unserved {
             self.adopt(message, not_here(group, client_hash));
         }
-        for group in spread.peers.into_iter().flat_map(|(_, part)| part.groups) {
+        let peers = spread.peers.into_iter().filter(|(_, part)| !part.groups.is_empty());
+        if message.qos == QoS::AtMostOnce {
+            let shared = peers.map(|(node, part)| (node, NodeDelivery { plain: false, except: None, ..part }));
+            return self.peers.publish_to_peers(message.clone(), shared.collect());
+        }
+        let in_inboxes = spread.inboxes.into_iter().flat_map(|(_, recipients)| recipients.shared);
+        for group in peers.flat_map(|(_, part)| part.groups).chain(in_inboxes) {
             self.adopt(message, Unserved { group, tried: BTreeSet::new(), client_hash });
         }
     }

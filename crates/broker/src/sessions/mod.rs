@@ -27,6 +27,7 @@ const SWEEP_MAX: usize = 10_000;
 const ENDED_AT_ONCE: usize = 256;
 
 /// What a CONNECT asks of the sessions.
+#[derive(Clone)]
 pub(crate) struct SessionRequest {
     pub(crate) client_id: ClientId,
     pub(crate) username: Arc<str>,
@@ -106,6 +107,9 @@ impl Broker {
     /// A connection is over: its session ends with it, or waits for the client's return.
     pub(crate) fn leave_session(&self, connection: &Connection) {
         let session = &connection.session;
+        if session.has_inbox() {
+            return drop(self.leave_inbox(session, false));
+        }
         let place = session.place.lock();
         match session.detach(connection.number, self.lease.now()) {
             AfterConnection::HeldByAnother => {}
@@ -138,6 +142,9 @@ impl Broker {
 
     /// Ends a session: nothing reaches it any more, and what it owed to shared subscriptions goes to other members.
     pub(crate) fn end_session(&self, session: &Arc<ClientSession>) {
+        if session.has_inbox() {
+            return drop(self.leave_inbox(session, true));
+        }
         let orphans = session.end();
         let subscriptions = self.forget_session(session);
         self.subscriptions_ended(session, subscriptions);

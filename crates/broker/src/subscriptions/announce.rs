@@ -2,6 +2,7 @@
 //! reaches the subscriber.
 
 use crate::{Broker, Connection};
+use rollcall_contracts::Announced;
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer};
 use std::{
     fmt,
@@ -50,11 +51,16 @@ impl Broker {
         connection: &Arc<Connection>,
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
         answers: Vec<SubscribeAnswer>,
+        written: Option<Announced>,
     ) -> Subscribed {
         if !answers.iter().any(|answer| matches!(answer, SubscribeAnswer::Granted { .. })) {
             return Subscribed::Now(answers);
         }
-        let Some(known) = self.subscriptions.announce() else { return Subscribed::Now(answers) };
+        let known: Announced = match (self.subscriptions.announce(), written) {
+            (None, None) => return Subscribed::Now(answers),
+            (Some(known), None) | (None, Some(known)) => known,
+            (Some(known), Some(written)) => Box::pin(async move { written.await && known.await }),
+        };
         let within = Duration::from_millis(self.lease.lease_ms().saturating_mul(LEASES_PER_SUBSCRIBE));
         let (broker, connection) = (self.clone(), connection.clone());
         let filters: Vec<String> = filters.iter().map(|(requested, _)| requested.filter.clone()).collect();

@@ -91,6 +91,32 @@ impl Subscriptions {
         self.routes.0.as_ref()?.announce()
     }
 
+    pub(crate) fn route_board(&self) -> Option<Arc<dyn RouteBoard>> {
+        self.routes.0.clone()
+    }
+
+    /// Makes or replaces a subscription, and announces it. True when it is new.
+    fn enter(&self, inner: &mut Inner, session: &Arc<ClientSession>, filter: &str, options: Options) -> bool {
+        let before = inner.granted(session, filter).map(|granted| session.reads_from_inbox(granted.qos));
+        let qos_0_only = session.reads_from_inbox(options.qos);
+        inner.add(session, filter, options);
+        if before != Some(qos_0_only) {
+            self.routes.announce_change(&inner.groups, filter, true, qos_0_only);
+            if let Some(before) = before {
+                self.routes.announce_change(&inner.groups, filter, false, before);
+            }
+        }
+        before.is_none()
+    }
+
+    /// Takes a subscription away, and announces it.
+    fn take(&self, inner: &mut Inner, session: &Arc<ClientSession>, filter: &str) -> Option<Granted> {
+        let granted = inner.granted(session, filter)?;
+        inner.remove(session, filter);
+        self.routes.announce_change(&inner.groups, filter, false, session.reads_from_inbox(granted.qos));
+        Some(granted)
+    }
+
     /// Sessions without a connection that are subscribed to something.
     pub(crate) fn sessions_away(&self) -> Vec<Arc<ClientSession>> {
         let inner = self.inner.read();
@@ -98,7 +124,7 @@ impl Subscriptions {
         let mut away: Vec<Arc<ClientSession>> = own.collect();
         away.extend(inner.groups.all().map(|(_, member)| member.clone()));
         drop(inner);
-        away.retain(|session| !session.is_held());
+        away.retain(|session| !session.is_held() && !session.has_inbox());
         away.sort_unstable_by_key(|session| session.number);
         away.dedup_by_key(|session| session.number);
         away
@@ -107,11 +133,7 @@ impl Subscriptions {
     /// Takes a subscription from a session without a connection; false when it has one, or no such subscription.
     pub(crate) fn remove_away(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
         let mut inner = self.inner.write();
-        let removed = !session.is_held() && inner.remove(session, filter);
-        if removed {
-            self.routes.announce_change(&inner.groups, filter, false);
-        }
-        removed
+        !session.is_held() && self.take(&mut inner, session, filter).is_some()
     }
 
     /// How many there are.
@@ -151,11 +173,7 @@ impl Subscriptions {
         if inner.table.len() + inner.groups.len() >= most.in_all && !has {
             return Err(NotAdded::TooMany("subscriptions"));
         }
-        let is_new = inner.add(session, filter, options);
-        if is_new {
-            self.routes.announce_change(&inner.groups, filter, true);
-        }
-        Ok(is_new)
+        Ok(self.enter(&mut inner, session, filter, options))
     }
 
     /// What the subscription was granted with; `None` when there was none.
@@ -163,10 +181,7 @@ impl Subscriptions {
         let mut inner = self.inner.write();
         // A connection that lost its session to a later one changes nothing of it.
         let held = connection.session.is_held_by(connection.number);
-        let granted = inner.granted(&connection.session, filter).filter(|_| held)?;
-        inner.remove(&connection.session, filter);
-        self.routes.announce_change(&inner.groups, filter, false);
-        Some(granted)
+        held.then(|| self.take(&mut inner, &connection.session, filter))?
     }
 
     /// The subscriptions of a session, for another node.
@@ -191,9 +206,7 @@ impl Subscriptions {
                 retain_as_published: one.retain_as_published,
                 subscription_id: one.subscription_id,
             };
-            if inner.add(session, &one.filter, options) {
-                self.routes.announce_change(&inner.groups, &one.filter, true);
-            }
+            self.enter(&mut inner, session, &one.filter, options);
         }
     }
 
@@ -205,7 +218,7 @@ impl Subscriptions {
         // Not side by side with another change of the same groups.
         let inner = self.inner.write();
         for group in inner.groups.filters_of(session.number) {
-            self.routes.announce_change(&inner.groups, group, true);
+            self.routes.announce_change(&inner.groups, group, true, false);
         }
     }
 
@@ -223,14 +236,14 @@ impl Subscriptions {
         let mut inner = self.inner.write();
         let plain: Vec<String> = inner.table.filters_of(&subscriber).collect();
         for filter in &plain {
-            self.routes.announce_change(&inner.groups, filter, false);
+            let qos_0_only = session.has_inbox()
+                && inner.granted(session, filter).is_some_and(|granted| session.reads_from_inbox(granted.qos));
+            self.routes.announce_change(&inner.groups, filter, false, qos_0_only);
         }
         inner.table.remove_all(&subscriber);
         let shared = inner.groups.filters_of(session.number).to_vec();
         for filter in &shared {
-            if inner.remove(session, filter) {
-                self.routes.announce_change(&inner.groups, filter, false);
-            }
+            self.take(&mut inner, session, filter);
         }
         plain.len() + shared.len()
     }
@@ -275,7 +288,7 @@ impl Subscriptions {
         }
         inner.shared.for_each_match(topic, |group, ()| {
             if let Some(name) = inner.groups.name(*group).filter(|name| part.serves(name))
-                && let Some((session, options)) = inner.groups.choose_for(*group, *about, part.client_hash)
+                && let Some((session, options)) = inner.groups.choose_for(*group, message.qos, *about, part.client_hash)
             {
                 matched = true;
                 wanted.push(Wanted::by(session, options, Some(name.clone())));
@@ -309,9 +322,9 @@ impl Subscriptions {
     }
 
     /// A member of a shared subscription for a message that so many others could not take.
-    pub(crate) fn member(&self, group: &Arc<str>, client_hash: u64, tried: usize) -> Option<Wanted> {
+    pub(crate) fn member(&self, group: &Arc<str>, qos: QoS, client_hash: u64, tried: usize) -> Option<Wanted> {
         let inner = self.inner.read();
-        let (session, options) = inner.groups.choose(inner.groups.number(group)?, client_hash, tried)?;
+        let (session, options) = inner.groups.choose(inner.groups.number(group)?, qos, client_hash, tried)?;
         Some(Wanted::by(session, options, Some(group.clone())))
     }
 }
@@ -332,15 +345,15 @@ impl Options {
 
 impl Routes {
     /// For a shared subscription the current members are announced, not the change.
-    fn announce_change(&self, groups: &Groups, filter: &str, added: bool) {
+    fn announce_change(&self, groups: &Groups, filter: &str, added: bool, qos_0_only: bool) {
         let Some(routes) = self.0.as_ref() else { return };
         if split_shared(filter).is_some() {
-            let (count, away) = groups.members(filter);
-            routes.members(filter, u32::try_from(count).unwrap_or(u32::MAX), away, 0);
+            let (count, away, with_inbox) = groups.members(filter);
+            routes.members(filter, count, away, with_inbox);
         } else if added {
-            routes.route_added(filter, false);
+            routes.route_added(filter, qos_0_only);
         } else {
-            routes.route_removed(filter, false);
+            routes.route_removed(filter, qos_0_only);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::{client_session::ClientSession, subscriptions::options::Options};
 use rollcall_routing::{Affinity, Strategy};
+use rollcall_types::QoS;
 use std::{
     collections::{HashMap, hash_map::RandomState},
     hash::BuildHasher as _,
@@ -138,15 +139,18 @@ impl Groups {
         self.by_name.get(whole).copied()
     }
 
-    /// The members of a group with a connection, or else all of them, who are away.
-    pub(crate) fn members(&self, whole: &str) -> (usize, bool) {
-        let Some(group) = self.by_name.get(whole).and_then(|number| self.by_number.get(number)) else {
-            return (0, false);
-        };
-        match group.members.iter().filter(|(member, _)| member.is_held()).count() {
-            0 => (group.members.len(), true),
-            held => (held, false),
+    /// The members of a group with a connection, or else all of them, who are away; and apart, those that read from inboxes.
+    pub(crate) fn members(&self, whole: &str) -> (u32, bool, u32) {
+        let (mut held, mut away, mut with_inbox) = (0, 0, 0);
+        let group = self.by_name.get(whole).and_then(|number| self.by_number.get(number));
+        for (member, options) in group.iter().flat_map(|group| &group.members) {
+            match member.is_held() {
+                _ if member.reads_from_inbox(options.qos) => with_inbox += 1,
+                true => held += 1,
+                false => away += 1,
+            }
         }
+        if held > 0 { (held, false, with_inbox) } else { (away, away > 0, with_inbox) }
     }
 
     /// The member that gets all that is about one client, of those with a connection, if any has one. A message that is about none
@@ -154,19 +158,26 @@ impl Groups {
     pub(crate) fn choose_for(
         &self,
         group: u64,
+        qos: QoS,
         about: Option<Affinity>,
         client_hash: u64,
     ) -> Option<&(Arc<ClientSession>, Options)> {
-        let Some(of) = about else { return self.choose(group, client_hash, 0) };
-        let members = &self.by_number.get(&group)?.members;
+        let Some(of) = about else { return self.choose(group, qos, client_hash, 0) };
+        let members = self.by_number.get(&group)?.members.iter().filter(|one| gets_directly(one, qos));
         let drawn = |(member, _): &&(Arc<ClientSession>, Options)| of.to(member.client_id.as_str().as_bytes());
-        let held = members.iter().filter(|(member, _)| member.is_held()).max_by_key(drawn);
-        held.or_else(|| members.iter().max_by_key(drawn))
+        let held = members.clone().filter(|(member, _)| member.is_held()).max_by_key(drawn);
+        held.or_else(|| members.max_by_key(drawn))
     }
 
     /// A member that has a connection, chosen by the strategy; any other when none has. `tried` members could not take
     /// the message before: by the hash of a client the next one is meant, otherwise it is somebody else's turn anyway.
-    pub(crate) fn choose(&self, group: u64, client_hash: u64, tried: usize) -> Option<&(Arc<ClientSession>, Options)> {
+    pub(crate) fn choose(
+        &self,
+        group: u64,
+        qos: QoS,
+        client_hash: u64,
+        tried: usize,
+    ) -> Option<&(Arc<ClientSession>, Options)> {
         let group = self.by_number.get(&group)?;
         let count = group.members.len();
         let turn = || group.turn.fetch_add(1, Ordering::Relaxed);
@@ -175,7 +186,7 @@ impl Groups {
             Strategy::Random => place(self.chance.hash_one(turn()), count),
             Strategy::HashOfClient => {
                 // Among those with a connection alone, as the publisher's node counted them.
-                let held = group.members.iter().filter(|(member, _)| member.is_held());
+                let held = group.members.iter().filter(|one| one.0.is_held() && gets_directly(one, qos));
                 let among = held.clone().count();
                 let chosen = place(client_hash.wrapping_add(u64::try_from(tried).unwrap_or(0)), among);
                 if let Some(member) = held.clone().nth(chosen) {
@@ -185,8 +196,14 @@ impl Groups {
             }
         };
         let in_turn = |step: usize| &group.members[first.wrapping_add(step) % count];
-        (0..count).map(in_turn).find(|(member, _)| member.is_held()).or_else(|| (count > 0).then(|| in_turn(0)))
+        let mut members = (0..count).map(in_turn).filter(|one| gets_directly(one, qos));
+        members.clone().find(|(member, _)| member.is_held()).or_else(|| members.next())
     }
+}
+
+/// Whether this node may choose the member for a message of this QoS. Otherwise its inbox group does.
+fn gets_directly((member, options): &(Arc<ClientSession>, Options), qos: QoS) -> bool {
+    !member.reads_from_inbox(options.qos.min(qos))
 }
 
 /// A place among so many.

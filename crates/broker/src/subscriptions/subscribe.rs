@@ -7,6 +7,7 @@ use crate::{
     subscriptions::{Granted, Most, NotAdded},
 };
 use rollcall_contracts::{CapacityLimit, Rated, SubscriptionChange};
+use rollcall_inbox::Operation;
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer, UnsubscribeAnswer};
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -51,12 +52,20 @@ impl Broker {
             }
         };
         let answers: Vec<_> = filters.iter().map(answer).collect();
+        let written = self.write_subscriptions(connection, subscription_id, filters, &answers);
         // Whoever looked through the subscriptions meanwhile may not have seen these.
         if self.admission.access_version() != access_version {
             self.recheck(connection);
+            // One that was taken away before it was written is in the inbox again.
+            for (requested, _) in filters
+                .iter()
+                .filter(|(one, _)| written.is_some() && self.refuse_subscription(connection, one).is_some())
+            {
+                self.take_subscription(connection, &requested.filter, &[]);
+            }
         }
         self.count_subscriptions();
-        self.announced(connection, filters, answers)
+        self.announced(connection, filters, answers, written)
     }
 
     /// Unsubscribes.
@@ -93,6 +102,9 @@ impl Broker {
     /// Removes one subscription and reports it; false if there was none.
     pub(crate) fn take_subscription(&self, connection: &Connection, filter: &str, user: &[(String, String)]) -> bool {
         let removed = self.subscriptions.remove(connection, filter);
+        if let Some(link) = &connection.session.inbox {
+            drop(link.propose(Operation::Unsubscribe(link.attachment, vec![filter.to_owned()])));
+        }
         if let Some(granted) = removed {
             self.subscription_changed(connection, SubscriptionChange::Unsubscribed, filter, granted, user);
         }

@@ -16,6 +16,10 @@ struct Straight(Vec<Option<Arc<Broker>>>);
 
 #[async_trait]
 impl SessionLinks for Straight {
+    fn me(&self) -> NodeId {
+        NodeId(99)
+    }
+
     fn others(&self) -> Vec<NodeId> {
         (0..self.0.len() as u64).map(NodeId).collect()
     }

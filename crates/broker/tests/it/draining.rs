@@ -80,7 +80,7 @@ async fn a_connect_under_way_when_the_drain_begins_is_refused_and_released() {
 async fn the_end_of_the_lease_closes_every_connection_without_a_word() {
     let world = World::default();
     let clients = clients(&world, 3).await;
-    world.broker.publish(clients[0].1.connection(), &crate::world::message("x"));
+    world.broker.publish(clients[0].1.connection(), &crate::world::message("x"), None);
     let mut signal = world.broker.closing_signal();
     world.lease.lose();
     assert!(clients.iter().all(|(_, held)| !held.connection().may_send()), "even before anybody is told");

@@ -41,6 +41,10 @@ pub(crate) struct Direct {
 
 #[async_trait]
 impl SessionLinks for Direct {
+    fn me(&self) -> NodeId {
+        NodeId(99)
+    }
+
     fn others(&self) -> Vec<NodeId> {
         if self.fenced.load(Ordering::SeqCst) { Vec::new() } else { vec![OLD] }
     }

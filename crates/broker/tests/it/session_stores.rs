@@ -145,6 +145,10 @@ struct To(Arc<Broker>);
 
 #[async_trait]
 impl SessionLinks for To {
+    fn me(&self) -> NodeId {
+        NodeId(99)
+    }
+
     fn others(&self) -> Vec<NodeId> {
         vec![NodeId(1)]
     }

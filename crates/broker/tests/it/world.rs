@@ -106,7 +106,7 @@ impl World {
 
     /// A publish that needs no other node's answer.
     pub(crate) fn publish(&self, from: &Arc<Connection>, message: &Arc<Message>) -> PublishVerdict {
-        match self.broker.publish(from, message) {
+        match self.broker.publish(from, message, None) {
             Published::Now(verdict) => verdict,
             Published::Later(_) | Published::First(_) => panic!("nobody is waited for"),
         }

@@ -9,6 +9,9 @@ use std::time::Duration;
 /// Downward call: one broker asks another about a session. Implemented over the mesh.
 #[async_trait]
 pub trait SessionLinks: Send + Sync + 'static {
+    /// This node.
+    fn me(&self) -> NodeId;
+
     /// The other nodes that serve, or may soon.
     fn others(&self) -> Vec<NodeId>;
 

@@ -2,7 +2,7 @@
 
 use crate::connection::Engine;
 use rollcall_broker::{BeforeDelivery, Broker, Connection, LaterAnswers, Published, Subscribed};
-use rollcall_session::{Event, ReasonCode, Receipt, RequestedSubscription, SubscribeAnswer};
+use rollcall_session::{Event, Order, ReasonCode, Receipt, RequestedSubscription, SubscribeAnswer, UnsubscribeAnswer};
 use rollcall_types::Message;
 use std::{
     future::Future,
@@ -23,12 +23,19 @@ pub(crate) enum PendingStep {
         filters: Vec<RequestedSubscription>,
         answers: LaterAnswers,
     },
+    /// An UNSUBSCRIBE that is being written to the inbox.
+    Unsubscribe {
+        packet_id: NonZeroU16,
+        answers: Vec<UnsubscribeAnswer>,
+        committed: Pin<Box<dyn Future<Output = bool>>>,
+    },
 }
 
 /// What it came to.
 pub(crate) enum Done {
     HandedOn(Published),
     Answered(Vec<SubscribeAnswer>),
+    Committed(bool),
 }
 
 impl PendingStep {
@@ -36,6 +43,7 @@ impl PendingStep {
         match self {
             PendingStep::Publish { steps, .. } => Pin::new(steps).poll(cx).map(Done::HandedOn),
             PendingStep::Subscribe { answers, .. } => Pin::new(answers).poll(cx).map(Done::Answered),
+            PendingStep::Unsubscribe { committed, .. } => committed.as_mut().poll(cx).map(Done::Committed),
         }
     }
 }
@@ -60,6 +68,15 @@ impl Engine {
         }
     }
 
+    /// An UNSUBSCRIBE is carried out; it may be answered later.
+    pub(crate) fn unsubscribed(&mut self, packet_id: NonZeroU16, answers: Vec<UnsubscribeAnswer>) -> Option<Event> {
+        let Some(committed) = self.outbound.connection()?.committed() else {
+            return Some(Event::Unsubscribed { packet_id, answers });
+        };
+        self.first = Some(Box::new(PendingStep::Unsubscribe { packet_id, answers, committed }));
+        None
+    }
+
     /// What had to come first is done.
     pub(crate) fn first_is_done(&mut self, done: Done) -> Option<Event> {
         match (*self.first.take()?, done) {
@@ -69,10 +86,12 @@ impl Engine {
             (PendingStep::Subscribe { packet_id, subscription_id, filters, .. }, Done::Answered(answers)) => {
                 Some(Event::Subscribed { packet_id, subscription_id, filters, answers })
             }
-            // Each comes to its own.
-            (PendingStep::Publish { .. }, Done::Answered(_)) | (PendingStep::Subscribe { .. }, Done::HandedOn(_)) => {
-                None
+            (PendingStep::Unsubscribe { packet_id, answers, .. }, Done::Committed(true)) => {
+                Some(Event::Unsubscribed { packet_id, answers })
             }
+            (_, Done::Committed(_)) => Some(Event::Order(Order::NodeLost)),
+            // Each comes to its own.
+            (_, Done::Answered(_) | Done::HandedOn(_)) => None,
         }
     }
 }

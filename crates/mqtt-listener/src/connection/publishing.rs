@@ -37,7 +37,7 @@ impl Slowed {
 
 impl Engine {
     pub(crate) fn publish(&mut self, message: &Arc<Message>, receipt: Option<Receipt>) -> Option<Event> {
-        let published = self.broker.publish(self.outbound.connection()?, message);
+        let published = self.broker.publish(self.outbound.connection()?, message, receipt);
         self.published(message, receipt, published)
     }
 
@@ -88,12 +88,12 @@ impl Engine {
         let connection = self.outbound.connection()?;
         match what {
             Waiting::Publish(message, receipt) => {
-                let published = self.broker.publish_again(connection, &message);
+                let published = self.broker.publish_again(connection, &message, Some(receipt));
                 self.published(&message, Some(receipt), published)
             }
             Waiting::Unsubscribe(packet_id, filters, user) => {
                 let answers = self.broker.unsubscribe_again(connection, &filters, &user);
-                Some(Event::Unsubscribed { packet_id, answers })
+                self.unsubscribed(packet_id, answers)
             }
         }
     }
@@ -114,6 +114,6 @@ impl Engine {
             }
             Err(OverRate { .. }) => vec![UnsubscribeAnswer::OverRate; filters.len()],
         };
-        Some(Event::Unsubscribed { packet_id, answers })
+        self.unsubscribed(packet_id, answers)
     }
 }

@@ -36,7 +36,7 @@ impl PeerHandler for PeerCalls {
                 }
                 Ok(Bytes::new())
             }
-            Some(Kind::PointToPoint) => answer_point_to_point(&member.broker, &call.payload),
+            Some(Kind::PointToPoint) => answer_point_to_point(&member.broker, &call.payload).await,
             Some(Kind::KeepAlive) => answer_keep_alive(&member.broker, &call.payload).await,
             Some(Kind::Stream) => streams.answer(call.from, call.payload),
             _ => member.handle(call).await,

@@ -293,11 +293,7 @@ impl Connection {
                 let forget = Outgoing::PubRel(packet_id, ReasonCode::PacketIdentifierNotFound);
                 (session.pubrec(packet_id, refused), (!refused).then_some(forget))
             }
-            Packet::PubRel(packet_id) => {
-                let known = session.inbound.release(packet_id);
-                let code = if known { ReasonCode::Success } else { ReasonCode::PacketIdentifierNotFound };
-                return send(Outgoing::PubComp(packet_id, code));
-            }
+            Packet::PubRel(packet_id) => (Acknowledged::Done(session.pubrel(packet_id)), None),
             _ => return Vec::new(),
         };
         match acknowledged {
@@ -362,23 +358,30 @@ fn check_filter(filter: &str) -> Result<(), Fault> {
     }
 }
 
-/// SUBACK, then what is retained (MQTT 5.0, 3.3.1.3): never for a shared subscription, otherwise as asked.
+impl RequestedSubscription {
+    /// Whether retained messages follow this answer (MQTT 5.0, 3.3.1.3): never for a shared subscription, otherwise as asked.
+    #[must_use]
+    pub fn gets_retained(&self, answer: &SubscribeAnswer) -> bool {
+        match (self.retain_handling, answer) {
+            (_, SubscribeAnswer::Refused(_)) | (RetainHandling::Never, _) => false,
+            _ if rollcall_types::split_shared(&self.filter).is_some() => false,
+            (RetainHandling::AtSubscribe, _) => true,
+            (RetainHandling::AtNewSubscribe, SubscribeAnswer::Granted { is_new, .. }) => *is_new,
+        }
+    }
+}
+
+/// SUBACK, then what is retained.
 fn subscribed(
     packet_id: NonZeroU16,
     subscription_id: Option<NonZeroU32>,
     filters: Vec<RequestedSubscription>,
     answers: Vec<SubscribeAnswer>,
 ) -> Vec<Effect> {
-    let due = |requested: &RequestedSubscription, answer: &SubscribeAnswer| match (requested.retain_handling, answer) {
-        (_, SubscribeAnswer::Refused(_)) | (RetainHandling::Never, _) => false,
-        _ if rollcall_types::split_shared(&requested.filter).is_some() => false,
-        (RetainHandling::AtSubscribe, _) => true,
-        (RetainHandling::AtNewSubscribe, SubscribeAnswer::Granted { is_new, .. }) => *is_new,
-    };
     let filters: Vec<_> = filters
         .into_iter()
         .zip(&answers)
-        .filter(|(asked, answer)| due(asked, answer))
+        .filter(|(asked, answer)| asked.gets_retained(answer))
         .map(|(asked, _)| asked)
         .collect();
     let mut effects = send(Outgoing::SubAck(packet_id, answers));

@@ -2,6 +2,7 @@
 
 pub(crate) mod delivery;
 pub(crate) mod inbound;
+pub(crate) mod inbox;
 pub(crate) mod memory;
 pub(crate) mod queue;
 pub(crate) mod session;

@@ -3,6 +3,7 @@
 //! A session has at most one link at a time, the connection that serves it. What the link alone knows (the client's
 //! Receive Maximum, topic aliases) ends with it. Subscriptions are kept by the broker, which matches them.
 
+use crate::state::inbox::{InboxCursor, InboxStart, Report};
 use crate::{
     Delivery, Offered, Outgoing, OutgoingPublish, QueueLimits, ReasonCode,
     connection::alias::OutgoingAliases,
@@ -25,6 +26,8 @@ pub struct Session {
     pub(crate) queue: Queue,
     pub(crate) window: Window,
     pub(crate) inbound: Inbound,
+    /// In place of the window, where a replicated inbox has the messages of QoS 1 and 2.
+    inbox: Option<Box<InboxCursor>>,
     link: Option<Box<Link>>,
     expired: usize,
     /// The window was full when a message waited, and none was sent since.
@@ -37,7 +40,7 @@ pub struct Session {
 struct Link {
     receive_maximum: usize,
     aliases: OutgoingAliases,
-    /// Answers owed by an earlier link: at most one for each packet identifier.
+    /// Answers that waited for an earlier link or for a commit: at most one for each packet identifier, each way.
     answers: VecDeque<Outgoing>,
 }
 
@@ -53,6 +56,43 @@ pub struct LinkTerms {
 }
 
 impl Session {
+    /// A session for one connection to an inbox.
+    #[must_use]
+    pub fn with_inbox(start: InboxStart, expiry_s: u32) -> Self {
+        let inbox = Some(Box::new(InboxCursor::new(&start)));
+        Session { expiry_s, inbox, inbound: Inbound::restore(start.accepted), ..Session::default() }
+    }
+
+    /// How far it is in its inbox.
+    #[must_use]
+    pub fn inbox(&self) -> Option<&InboxCursor> {
+        self.inbox.as_deref()
+    }
+
+    /// Takes what the inbox has below `next`, by number; `None` stands for a PUBREL. The reader bounds how much that is.
+    pub fn take_from_inbox(&mut self, items: Vec<(u64, Option<Delivery>)>, next: u64) {
+        let Some(inbox) = &mut self.inbox else { return };
+        for (number, delivery) in items {
+            inbox.read(number, delivery.is_none());
+            if let Some(delivery) = delivery {
+                self.queue.offer(delivery, QueueLimits { messages: usize::MAX, bytes: usize::MAX });
+            }
+        }
+        inbox.read_until(next);
+    }
+
+    /// What its inbox has not heard yet.
+    pub fn take_report(&mut self) -> Option<Report> {
+        self.inbox.as_mut().map(|inbox| inbox.take_report())
+    }
+
+    /// The packets that waited for this report may go.
+    pub fn report_committed(&mut self, report: &Report) {
+        if let (Some(inbox), Some(link)) = (&mut self.inbox, &mut self.link) {
+            inbox.committed(report, &mut link.answers);
+        }
+    }
+
     /// A connection serves the session from now on, in place of the one before.
     pub fn attach(&mut self, terms: LinkTerms) {
         if self.link.is_some() {
@@ -129,12 +169,13 @@ impl Session {
         under_way.chain(self.queue.iter().filter_map(|delivery| delivery.group.as_ref()))
     }
 
-    /// Takes a message for the client.
+    /// Takes a message for the client; with an inbox, only one of QoS 0.
     pub fn offer(&mut self, delivery: Delivery, limits: QueueLimits, now: BootTime) -> Offered {
-        if self.link.is_none() && delivery.qos == QoS::AtMostOnce {
+        let is_kept = if delivery.qos == QoS::AtMostOnce { self.link.is_some() } else { self.inbox.is_none() };
+        if !is_kept {
             return Offered::NotKept;
         }
-        if self.queue.len() >= limits.messages {
+        if self.queue.len() >= limits.messages && self.inbox.is_none() {
             self.expired += self.queue.forget_expired(now);
         }
         self.queue.offer(delivery, limits)
@@ -146,6 +187,9 @@ impl Session {
         let link = self.link.as_deref_mut()?;
         if let Some(answer) = link.answers.pop_front() {
             return Some(answer);
+        }
+        if self.inbox.is_some() {
+            return self.next_of_inbox(now);
         }
         if let Some(mut again) = self.window.send_again(link.receive_maximum, now) {
             link.name_topic(&mut again);
@@ -171,6 +215,40 @@ impl Session {
         None
     }
 
+    fn next_of_inbox(&mut self, now: BootTime) -> Option<Outgoing> {
+        let (link, inbox) = (self.link.as_deref_mut()?, self.inbox.as_deref_mut()?);
+        loop {
+            if let Some(pubrel) = inbox.next_pubrel() {
+                return Some(pubrel);
+            }
+            let next = self.queue.front()?;
+            let is_numbered = next.qos != QoS::AtMostOnce;
+            let dup = is_numbered && inbox.repeats();
+            // The client may hold the identifier of a QoS 2 message until its PUBREL.
+            if next.has_expired(now) && !(dup && next.qos == QoS::ExactlyOnce) {
+                self.queue.pop();
+                self.expired += 1;
+                if is_numbered {
+                    inbox.skip();
+                }
+                continue;
+            }
+            if is_numbered && !inbox.has_room(link.receive_maximum) {
+                self.stalls += usize::from(!std::mem::replace(&mut self.is_stalled, true));
+                return None;
+            }
+            if is_numbered && inbox.awaits_report() {
+                return None;
+            }
+            self.is_stalled = false;
+            let delivery = self.queue.pop()?;
+            let packet_id = if is_numbered { inbox.send(delivery.qos) } else { None };
+            let mut outgoing = Outgoing::Publish(OutgoingPublish::new(delivery, packet_id, dup, now));
+            link.name_topic(&mut outgoing);
+            return Some(outgoing);
+        }
+    }
+
     /// A PUBLISH of [`Session::next_outgoing`] is larger than the client takes: it is as if it had been acknowledged
     /// (MQTT-3.1.2-25).
     pub fn not_sent(&mut self, publish: &OutgoingPublish) {
@@ -178,7 +256,10 @@ impl Session {
             link.aliases.not_sent(alias);
         }
         if let Some(packet_id) = publish.packet_id {
-            self.window.give_up(packet_id);
+            match &mut self.inbox {
+                Some(inbox) => inbox.give_up(packet_id),
+                None => self.window.give_up(packet_id),
+            }
         }
     }
 
@@ -236,15 +317,32 @@ impl Session {
     }
 
     pub(crate) fn puback(&mut self, packet_id: NonZeroU16) -> Acknowledged {
-        self.window.puback(packet_id)
+        match &mut self.inbox {
+            Some(inbox) => inbox.puback(packet_id),
+            None => self.window.puback(packet_id),
+        }
     }
 
     pub(crate) fn pubrec(&mut self, packet_id: NonZeroU16, refused: bool) -> Acknowledged {
-        self.window.pubrec(packet_id, refused)
+        match &mut self.inbox {
+            Some(inbox) => inbox.pubrec(packet_id, refused),
+            None => self.window.pubrec(packet_id, refused),
+        }
+    }
+
+    /// The answer to a PUBREL, unless that waits for a commit.
+    pub(crate) fn pubrel(&mut self, packet_id: NonZeroU16) -> Option<Outgoing> {
+        let awaited = self.inbound.release(packet_id);
+        let waits = self.inbox.as_mut().is_some_and(|inbox| inbox.pubrel(packet_id, awaited));
+        let code = if awaited { ReasonCode::Success } else { ReasonCode::PacketIdentifierNotFound };
+        (!waits).then_some(Outgoing::PubComp(packet_id, code))
     }
 
     pub(crate) fn pubcomp(&mut self, packet_id: NonZeroU16) -> Acknowledged {
-        self.window.pubcomp(packet_id)
+        match &mut self.inbox {
+            Some(inbox) => inbox.pubcomp(packet_id),
+            None => self.window.pubcomp(packet_id),
+        }
     }
 }
 

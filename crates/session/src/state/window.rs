@@ -188,7 +188,7 @@ impl Window {
     }
 }
 
-fn packet_id(sequence: u64) -> NonZeroU16 {
+pub(crate) fn packet_id(sequence: u64) -> NonZeroU16 {
     let folded = u16::try_from(sequence % IDENTIFIERS).unwrap_or(0);
     NonZeroU16::MIN.saturating_add(folded)
 }

@@ -90,10 +90,10 @@ async fn a_message_that_is_to_be_acknowledged_is_kept_before_anybody_gets_it() {
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
     let (soon, sure) = (retained("t", QoS::AtMostOnce), retained("t", QoS::AtLeastOnce));
-    assert!(matches!(world.broker.publish(a.connection(), &sure), Published::First(_)));
+    assert!(matches!(world.broker.publish(a.connection(), &sure, None), Published::First(_)));
     let matched = PublishVerdict::Accepted { matched: true };
     assert_eq!(world.publish(a.connection(), &soon), matched);
-    assert_eq!(world.broker.publish(a.connection(), &sure).verdict().await, matched);
+    assert_eq!(world.broker.publish(a.connection(), &sure, None).verdict().await, matched);
     assert_eq!((store.kept.lock().unwrap().len(), topics(a.connection()).len()), (2, 2));
     for (error, verdict) in [
         (RetainError::LimitReached, PublishVerdict::RetainedLimit),
@@ -102,11 +102,11 @@ async fn a_message_that_is_to_be_acknowledged_is_kept_before_anybody_gets_it() {
         (RetainError::Busy, PublishVerdict::Unavailable { may_have_happened: false }),
     ] {
         *store.refuse.lock().unwrap() = Some(error);
-        assert_eq!(world.broker.publish(a.connection(), &sure).verdict().await, verdict);
+        assert_eq!(world.broker.publish(a.connection(), &sure, None).verdict().await, verdict);
     }
     assert_eq!(topics(a.connection()), [""; 0], "what is refused leaves no trace");
     let forbidden = retained("$SYS/broker/version", QoS::AtLeastOnce);
-    assert_eq!(world.broker.publish(a.connection(), &forbidden).verdict().await, PublishVerdict::NotAuthorized);
+    assert_eq!(world.broker.publish(a.connection(), &forbidden, None).verdict().await, PublishVerdict::NotAuthorized);
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ fn dispatched(world: &World) -> Vec<u64> {
 
 /// A publish at QoS 1 that has to wait for another node, to the end.
 async fn publish(world: &World, from: &HeldClaim, topic: &str) -> PublishVerdict {
-    let published = world.broker.publish(from.connection(), &message_at(topic, QoS::AtLeastOnce));
+    let published = world.broker.publish(from.connection(), &message_at(topic, QoS::AtLeastOnce), None);
     assert!(matches!(published, Published::Later(_)), "{published:?}");
     tokio::time::timeout(Duration::from_secs(10), published.verdict()).await.unwrap()
 }
@@ -56,7 +56,7 @@ async fn a_group_that_another_node_was_chosen_for_is_not_served_here() {
     let spread = FanOut { here, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), view: None };
     *world.peers.spread.lock().unwrap() = Some(spread);
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
-    let published = world.broker.publish(plain.connection(), &message_at("s", QoS::AtLeastOnce));
+    let published = world.broker.publish(plain.connection(), &message_at("s", QoS::AtLeastOnce), None);
     assert_eq!(published.verdict().await, ACCEPTED);
     assert_eq!(dispatched(&world), [2]);
     assert_eq!(topics(member.connection()), ["s"], "for the other group");
@@ -123,7 +123,7 @@ async fn without_the_lease_it_is_not_known_that_nobody_wants_a_message() {
     let world = World::default();
     let from = world.connect("publisher").await;
     world.lease.lose();
-    let published = world.broker.publish(from.connection(), &message_at("x", QoS::AtLeastOnce));
+    let published = world.broker.publish(from.connection(), &message_at("x", QoS::AtLeastOnce), None);
     assert_eq!(published.verdict().await, PublishVerdict::Failed);
 }
 
@@ -133,7 +133,7 @@ async fn the_lease_counts_after_the_last_node_that_was_tried() {
     let from = world.connect("publisher").await;
     let _member = full_member(&world).await;
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
-    let published = world.broker.publish(from.connection(), &message_at("s", QoS::AtLeastOnce));
+    let published = world.broker.publish(from.connection(), &message_at("s", QoS::AtLeastOnce), None);
     world.lease.lose();
     assert_eq!(published.verdict().await, PublishVerdict::Failed);
 }
@@ -197,7 +197,8 @@ async fn a_publish_that_only_others_want_has_matched() {
     let from = world.connect("publisher").await;
     let spread = FanOut { peers: vec![(NodeId(2), NodeDelivery::plain())], ..FanOut::here() };
     *world.peers.spread.lock().unwrap() = Some(spread);
-    let mut published = Box::pin(world.broker.publish(from.connection(), &message_at("x", QoS::AtLeastOnce)).verdict());
+    let mut published =
+        Box::pin(world.broker.publish(from.connection(), &message_at("x", QoS::AtLeastOnce), None).verdict());
     assert_eq!(poll(&mut published), Poll::Ready(ACCEPTED));
 }
 

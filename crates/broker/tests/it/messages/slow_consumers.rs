@@ -33,7 +33,7 @@ fn publish(world: &World, from: &HeldClaim, count: usize) {
 
 /// A publish that is not.
 fn slowed(world: &World, from: &HeldClaim) -> LaterVerdict {
-    match world.broker.publish(from.connection(), &message_at("t", QoS::AtLeastOnce)) {
+    match world.broker.publish(from.connection(), &message_at("t", QoS::AtLeastOnce), None) {
         Published::Later(mut later) => {
             assert!(poll(&mut later).is_pending());
             later
@@ -156,7 +156,7 @@ async fn a_message_for_one_pressed_client_is_acknowledged_later_too() {
     let status = StatusAnswer { online, partition: PartitionId(0), index: LogIndex(1), epoch, node: None };
     *world.store.status.lock().unwrap() = Some(Ok(status));
     let to_one = message_at("a/p2p/consumer", QoS::AtLeastOnce);
-    let Published::First(first) = world.broker.publish(publisher.connection(), &to_one) else {
+    let Published::First(first) = world.broker.publish(publisher.connection(), &to_one, None) else {
         panic!("it is looked up")
     };
     let Published::Later(mut later) = first.await else { panic!("the consumer is pressed") };

@@ -1,0 +1,167 @@
+//! A session whose messages of QoS 1 and 2 are in a replicated inbox. It lasts for one connection, and holds only what that
+//! is about to send.
+
+use std::sync::Arc;
+
+use rollcall_inbox::{Ask, Operation, Reader};
+use rollcall_session::{Delivery, InboxStart, QueueLimits, Report, ReportDue, Session};
+use rollcall_types::ClientId;
+
+use super::{ClientSession, Inner, Served, ease};
+use crate::inboxes::link::{InboxLink, Needs};
+
+/// Messages of one read.
+const READ_MESSAGES: u32 = 256;
+/// Bytes of one read.
+const READ_BYTES: u32 = 128 * 1024;
+/// While so much is read and not sent, nothing more is read.
+const READ_AHEAD: QueueLimits = QueueLimits { messages: 128, bytes: 64 * 1024 };
+
+/// What is asked of the group's tasks for this session.
+#[derive(Default)]
+pub(super) struct Reading {
+    /// The inbox may have more.
+    more: bool,
+    /// It waits for the reader, or its read is under way.
+    asked: bool,
+    /// A SUBACK is to come before further messages.
+    paused: bool,
+    report_asked: ReportDue,
+    missed_events: u32,
+}
+
+impl Inner {
+    /// What it needs and has not asked for yet.
+    pub(super) fn take_needs(&mut self) -> Needs {
+        let Some(cursor) = self.session.inbox() else { return Needs::default() };
+        let (reading, due) = (&mut self.reading, cursor.report_due());
+        let read =
+            reading.more && !reading.asked && !reading.paused && self.session.waiting(false).leaves_room(READ_AHEAD);
+        reading.asked |= read;
+        if due <= reading.report_asked {
+            return Needs { read, ..Needs::default() };
+        }
+        let before = std::mem::replace(&mut reading.report_asked, due);
+        Needs { read, report: before == ReportDue::Never, report_due: due }
+    }
+}
+
+impl ClientSession {
+    pub(crate) fn with_inbox(
+        (number, client_id, username): (u64, ClientId, Arc<str>),
+        link: InboxLink,
+        start: InboxStart,
+        served: Served,
+        expiry_s: u32,
+    ) -> Self {
+        let mut session = ClientSession::new(number, client_id, username);
+        session.inbox = Some(Box::new(link));
+        let inner = session.inner.get_mut();
+        (inner.session, inner.served) = (Session::with_inbox(start, expiry_s), served);
+        // The first read is the CONNECT's own.
+        inner.reading.asked = true;
+        session
+    }
+
+    pub(crate) fn has_inbox(&self) -> bool {
+        self.inbox.is_some()
+    }
+
+    pub(super) fn ask_for(&self, needs: Needs) {
+        if let Some(link) = &self.inbox {
+            link.ask_for(needs);
+        }
+    }
+
+    /// Changes the state, and asks for what it then needs.
+    fn change<R>(&self, wakes_connection: bool, change: impl FnOnce(&mut Inner) -> R) -> R {
+        let mut inner = self.inner.lock();
+        let result = change(&mut inner);
+        let (needs, waker) = (inner.take_needs(), inner.waker.take_if(|_| wakes_connection));
+        drop(inner);
+        self.ask_for(needs);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+        result
+    }
+
+    /// The inbox may have more.
+    pub(crate) fn inbox_changed(&self) {
+        self.change(false, |inner| inner.reading.more = true);
+    }
+
+    /// Nothing is read for as long as live messages wait for the SUBACK.
+    pub(crate) fn pause_reading(&self) {
+        self.change(false, |inner| inner.reading.paused = inner.held_back.is_some());
+    }
+
+    pub(super) fn resume_reading(&self) {
+        if self.has_inbox() {
+            self.change(false, |inner| inner.reading.paused = false);
+        }
+    }
+
+    /// The next read. It ends with [`Self::take_page`] or [`Self::read_again`].
+    pub(crate) fn begin_read(&self) -> Option<Ask> {
+        let reader = Reader::Connection(self.inbox.as_ref()?.attachment);
+        let mut inner = self.inner.lock();
+        inner.reading.more = false;
+        let from = inner.session.inbox().filter(|_| !inner.over)?.next_read();
+        Some(Ask { reader, from, messages: READ_MESSAGES, bytes: READ_BYTES })
+    }
+
+    /// The read brought nothing.
+    pub(crate) fn read_again(&self) {
+        self.change(false, |inner| (inner.reading.more, inner.reading.asked) = (true, false));
+    }
+
+    /// Queues what was read. False when it is not taken now.
+    pub(crate) fn take_page(&self, items: Vec<(u64, Option<Delivery>)>, next: u64, more: bool) -> bool {
+        self.change(!items.is_empty(), |inner| {
+            let takes = !inner.over && !inner.reading.paused;
+            inner.reading.asked = false;
+            inner.reading.more |= more || !takes;
+            if takes {
+                if let Some(overtaken) = &mut inner.overtaken {
+                    let messages = items.iter().filter_map(|(_, delivery)| Some(&delivery.as_ref()?.message));
+                    messages.filter(|message| message.retain).for_each(|message| overtaken.note(&message.topic));
+                }
+                inner.session.take_from_inbox(items, next);
+            }
+            takes
+        })
+    }
+
+    /// So many events found the inbox full. True when some of them are news.
+    pub(crate) fn note_missed_events(&self, missed: u32) -> bool {
+        missed > 0 && std::mem::replace(&mut self.inner.lock().reading.missed_events, missed) < missed
+    }
+
+    pub(crate) fn take_report(&self) -> Option<Report> {
+        let mut inner = self.inner.lock();
+        inner.reading.report_asked = ReportDue::Never;
+        if inner.over { None } else { inner.session.take_report() }
+    }
+
+    pub(crate) fn report_committed(&self, report: &Report) {
+        self.change(true, |inner| inner.session.report_committed(report));
+    }
+
+    /// Ends it on this node, once: what its group is to hear. `ends`: the inbox goes, too.
+    pub(crate) fn close_inbox(&self, ends: bool) -> Option<Operation> {
+        let link = self.inbox.as_ref()?;
+        let mut inner = self.inner.lock();
+        let sent = inner.session.inbox().filter(|_| !inner.over)?.sent();
+        let progress = link.progress(inner.session.take_report()?);
+        if ends {
+            inner.session.end();
+        }
+        self.let_holder_go(&mut inner);
+        inner.over = true;
+        let (expiry_s, spell) = (inner.session.expiry_s(), inner.pressed.take());
+        drop(inner);
+        ease(spell);
+        Some(Operation::Detach { progress, sent, expiry_s })
+    }
+}

@@ -1,0 +1,149 @@
+//! From the inboxes of one group to this node's connections: learn which have more, read them, and report how far they are.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rollcall_contracts::Fetched;
+use rollcall_inbox::{Item, Operation, Outcome};
+use rollcall_session::{Delivery, Order};
+use rollcall_types::{BootTime, LogIndex, Message};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Readers;
+use crate::Broker;
+use crate::client_session::ClientSession;
+
+/// Inboxes in one read.
+const READ_AT_ONCE: usize = 512;
+/// Lines in one operation.
+const REPORTED_AT_ONCE: usize = 64;
+/// Shortest time between two rounds of reports that nobody waits for.
+const REPORT_EVERY: Duration = Duration::from_millis(100);
+/// Pause after a group gave no answer.
+const RETRY_PAUSE: Duration = Duration::from_millis(25);
+
+impl Readers {
+    async fn watch(&self) {
+        let mut after = LogIndex(0);
+        loop {
+            while self.sessions.lock().is_empty() {
+                self.one_came.notified().await;
+            }
+            let Ok(changed) = self.link.log.changed(self.link.id, after).await else {
+                sleep(RETRY_PAUSE).await;
+                continue;
+            };
+            after = after.max(changed.through);
+            // First: a connection that is not entered yet then finds it with its first read.
+            self.link.heard.fetch_max(after.0, Ordering::SeqCst);
+            let sessions = match changed.attachments {
+                Some(attachments) => self.find(&attachments),
+                None => self.sessions.lock().values().cloned().collect(),
+            };
+            sessions.iter().for_each(|session| session.inbox_changed());
+        }
+    }
+}
+
+impl Broker {
+    pub(super) async fn serve_readers(self: Arc<Self>, readers: Arc<Readers>) {
+        let read = async {
+            loop {
+                for attachments in readers.link.to_read.take().await.chunks(READ_AT_ONCE) {
+                    if !self.read_inboxes(&readers, readers.find(attachments)).await {
+                        sleep(RETRY_PAUSE).await;
+                    }
+                    tokio::task::consume_budget().await;
+                }
+            }
+        };
+        tokio::join!(readers.watch(), read, self.report_progress(&readers));
+    }
+
+    /// One read for each of the sessions. False when the group gave no answer.
+    pub(super) async fn read_inboxes(&self, readers: &Readers, sessions: Vec<Arc<ClientSession>>) -> bool {
+        let begun = sessions.into_iter().filter_map(|session| Some((session.begin_read()?, session)));
+        let (asks, mut sessions): (Vec<_>, Vec<_>) = begun.unzip();
+        if asks.is_empty() {
+            return true;
+        }
+        let link = &readers.link;
+        let pages = link.log.read(link.id, LogIndex(link.heard.load(Ordering::SeqCst)), asks).await;
+        let answered = pages.is_ok();
+        if !answered {
+            // The fault may lie with the first inbox alone.
+            sessions.rotate_left(1);
+        }
+        let mut pages = pages.into_iter().flatten();
+        for session in sessions {
+            match pages.next() {
+                Some(page) => self.hand_page_over(&session, page),
+                None => session.read_again(),
+            }
+        }
+        answered
+    }
+
+    fn hand_page_over(&self, session: &Arc<ClientSession>, page: Fetched) {
+        let Some(page) = page else { return self.inbox_lost(session) };
+        let now = self.lease.now();
+        let levels: Vec<_> = page.items.iter().filter(|item| item.message.is_some()).map(|item| item.qos).collect();
+        let items = page.items.into_iter().map(|item| (item.number, delivery(item, now))).collect();
+        if session.take_page(items, page.next, page.more) {
+            for qos in levels {
+                self.charge_delivery(qos);
+                self.metrics.sent(qos);
+            }
+        }
+        self.note_missed(session, session.note_missed_events(page.missed_events));
+    }
+
+    async fn report_progress(&self, readers: &Readers) {
+        loop {
+            let sessions = readers.find(&readers.link.to_report.take().await);
+            let next_round = Instant::now() + REPORT_EVERY;
+            let reports = sessions
+                .iter()
+                .filter_map(|session| Some((session, session.inbox.as_deref()?, session.take_report()?)));
+            let reports: Vec<_> = reports.collect();
+            let of_one_term = reports.chunk_by(|one, other| one.1.incarnation == other.1.incarnation);
+            let proposals = of_one_term.flat_map(|reports| reports.chunks(REPORTED_AT_ONCE)).map(|reports| {
+                let lines = reports.iter().map(|(_, link, report)| link.progress(report.clone())).collect();
+                (reports, reports[0].1.propose(Operation::Progress(lines)))
+            });
+            let proposals: Vec<_> = proposals.collect();
+            for (reports, proposed) in proposals {
+                // Otherwise the serving term is over, and with it these connections.
+                let Ok(Outcome::Reported(stale)) = proposed.await else { continue };
+                for (session, link, report) in reports {
+                    match stale.contains(&link.attachment) {
+                        true => self.inbox_lost(session),
+                        false => session.report_committed(report),
+                    }
+                }
+            }
+            let _ = timeout_at(next_round, readers.link.report_now.notified()).await;
+        }
+    }
+
+    /// A later connection has the inbox, or it is deleted.
+    pub(super) fn inbox_lost(&self, session: &Arc<ClientSession>) {
+        // First: a CONNECT that is not entered yet then finds the session over.
+        drop(self.leave_inbox(session, false));
+        let connection = self.registry.connection_of(&session.client_id);
+        if let Some(connection) = connection.filter(|connection| connection.session.number == session.number) {
+            connection.order(Order::Takeover);
+        }
+    }
+}
+
+fn delivery(item: Item<Arc<Message>>, now: BootTime) -> Option<Delivery> {
+    Some(Delivery {
+        retain: item.retain,
+        subscription_ids: item.subscription_ids,
+        expires_at: item.expires_in_ms.map(|ms| now.plus_ms(ms)),
+        group: item.shared,
+        ..Delivery::new(item.message?, item.qos, now)
+    })
+}

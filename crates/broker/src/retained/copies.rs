@@ -1,0 +1,45 @@
+//! Retained messages of QoS 1 and 2 for a session with an inbox are copied into its group's log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rollcall_inbox::{Operation, Outcome};
+use rollcall_types::Message;
+use tokio::time::timeout;
+
+use crate::client_session::Over;
+use crate::retained::delivery::RetainedRequest;
+
+/// Messages of one operation.
+const COPIED_AT_ONCE: usize = 256;
+/// Longest wait for its commit. After that the subscription gets no more, so that others have its slot.
+const COPIED_WITHIN: Duration = Duration::from_secs(30);
+
+impl RetainedRequest {
+    /// Each message comes with how long ago it was kept, if that was just now. Returns how many of them are dealt with.
+    pub(super) async fn copy_to_inbox(&mut self, read: &[(Arc<Message>, Option<Duration>)]) -> Result<usize, Over> {
+        let session = self.connection.session.clone();
+        let link = session.inbox.as_ref().ok_or(Over)?;
+        let mut messages = Vec::new();
+        for (message, kept_ago) in read.iter().take(COPIED_AT_ONCE) {
+            let is_overtaken = session.is_overtaken(&message.topic);
+            if is_overtaken && messages.is_empty() {
+                return Ok(1);
+            }
+            if is_overtaken || kept_ago.is_some_and(|ago| self.expects_live(ago)) {
+                break;
+            }
+            messages.push(message.clone());
+        }
+        if messages.is_empty() || link.group.log.room(link.group.id).is_some() {
+            return Ok(0);
+        }
+        let (attachment, filter, partition) = (link.attachment, self.filter.clone(), self.next.partition);
+        let proposed =
+            link.propose(Operation::CopyRetained { attachment, filter, partition, messages, is_last: false });
+        match timeout(COPIED_WITHIN, proposed).await {
+            Ok(Ok(Outcome::Copied(copied))) => Ok(copied as usize),
+            _ => Err(Over),
+        }
+    }
+}

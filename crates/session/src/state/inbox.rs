@@ -1,0 +1,274 @@
+//! One connection's way through the replicated inbox of its session: what is read, sent, finished, and reported.
+//!
+//! The inbox numbers its messages, and the packet identifier is the folded number, on every node. Nothing is kept here for a
+//! later connection, which reads the inbox again. PUBREL and PUBCOMP leave only when the report that allows them is committed.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::num::NonZeroU16;
+
+use rollcall_types::QoS;
+
+use crate::state::window::{Acknowledged, WINDOW_MAX, packet_id};
+use crate::{Outgoing, ReasonCode};
+
+/// So many finished messages are reported at once, so that the inbox has room again.
+const REPORTED_AFTER: usize = 256;
+/// An emptied list of more room than this is given back.
+const KEPT_CAPACITY: usize = 16;
+
+/// An inbox as a new connection finds it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InboxStart {
+    /// All lower numbers are finished.
+    pub first: u64,
+    /// Lower numbers may have been sent.
+    pub sent: u64,
+    /// So many numbers may be sent beyond the last committed report.
+    pub unreported_max: u64,
+    /// Identifiers of the client's own QoS 2 messages that await PUBREL.
+    pub accepted: Vec<NonZeroU16>,
+}
+
+/// What has happened since the last report.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// All lower numbers are finished.
+    pub below: u64,
+    /// Later ones that are finished, too.
+    pub finished: Vec<u64>,
+    /// Messages whose PUBREC came.
+    pub received: Vec<u64>,
+    /// Identifiers of the client's own messages whose PUBREL came.
+    pub released: Vec<NonZeroU16>,
+}
+
+/// When the next report is due.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReportDue {
+    /// Nothing has happened.
+    #[default]
+    Never,
+    /// With the next round.
+    Soon,
+    /// A packet waits for it, or much is finished.
+    Now,
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InboxCursor {
+    /// Read and not sent. Those that are no PUBREL have their messages in the session's queue, in the same order.
+    unsent: VecDeque<Unsent>,
+    under_way: VecDeque<(u64, Awaits)>,
+    next_read: u64,
+    sent_earlier: u64,
+    sent: u64,
+    committed_below: u64,
+    unreported_max: u64,
+    report: Report,
+    due: ReportDue,
+    /// Their PUBCOMP waits for a commit.
+    releasing: BTreeSet<NonZeroU16>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Unsent {
+    number: u64,
+    is_pubrel: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Awaits {
+    PubAck,
+    PubRec,
+    Commit,
+    PubComp,
+}
+
+impl InboxCursor {
+    pub(crate) fn new(start: &InboxStart) -> Self {
+        InboxCursor {
+            next_read: start.first,
+            sent_earlier: start.sent,
+            committed_below: start.first,
+            unreported_max: start.unreported_max,
+            ..InboxCursor::default()
+        }
+    }
+
+    /// The number to read on from.
+    #[must_use]
+    pub fn next_read(&self) -> u64 {
+        self.next_read
+    }
+
+    /// No number from this one on was sent over this connection.
+    #[must_use]
+    pub fn sent(&self) -> u64 {
+        self.sent
+    }
+
+    /// When the next report is due.
+    #[must_use]
+    pub fn report_due(&self) -> ReportDue {
+        self.due
+    }
+
+    pub(crate) fn read(&mut self, number: u64, is_pubrel: bool) {
+        self.unsent.push_back(Unsent { number, is_pubrel });
+    }
+
+    pub(crate) fn read_until(&mut self, next: u64) {
+        self.next_read = self.next_read.max(next);
+    }
+
+    fn first_unsent(&self) -> u64 {
+        self.unsent.front().map_or(self.next_read, |unsent| unsent.number)
+    }
+
+    fn below(&self) -> u64 {
+        self.under_way.front().map_or_else(|| self.first_unsent(), |(number, _)| *number)
+    }
+
+    /// A PUBREL that an earlier connection left, if that comes next.
+    pub(crate) fn next_pubrel(&mut self) -> Option<Outgoing> {
+        let Unsent { number, .. } = self.unsent.pop_front_if(|unsent| unsent.is_pubrel)?;
+        self.under_way.push_back((number, Awaits::PubComp));
+        Some(Outgoing::PubRel(packet_id(number), ReasonCode::Success))
+    }
+
+    /// The client may have the next message already.
+    pub(crate) fn repeats(&self) -> bool {
+        self.first_unsent() < self.sent_earlier
+    }
+
+    /// The client takes one more.
+    pub(crate) fn has_room(&self, most: usize) -> bool {
+        self.under_way.len() < most.min(WINDOW_MAX)
+    }
+
+    /// The next message is too far beyond the last committed report. Asks for one where that helps.
+    pub(crate) fn awaits_report(&mut self) -> bool {
+        let awaits = self.first_unsent() >= self.committed_below.saturating_add(self.unreported_max);
+        if awaits && self.below() > self.committed_below {
+            self.due = ReportDue::Now;
+        }
+        awaits
+    }
+
+    /// The next message goes out: its packet identifier.
+    pub(crate) fn send(&mut self, qos: QoS) -> Option<NonZeroU16> {
+        let number = self.pop_unsent()?;
+        self.sent = number + 1;
+        self.under_way.push_back((number, if qos == QoS::ExactlyOnce { Awaits::PubRec } else { Awaits::PubAck }));
+        Some(packet_id(number))
+    }
+
+    /// The next message is not sent.
+    pub(crate) fn skip(&mut self) {
+        if let Some(number) = self.pop_unsent() {
+            self.finished(number);
+        }
+    }
+
+    fn pop_unsent(&mut self) -> Option<u64> {
+        let number = self.unsent.pop_front()?.number;
+        if self.unsent.is_empty() {
+            self.unsent.shrink_to(KEPT_CAPACITY);
+        }
+        Some(number)
+    }
+
+    fn find(&self, id: NonZeroU16) -> Option<(usize, Awaits)> {
+        let place = self.under_way.iter().position(|(number, _)| packet_id(*number) == id)?;
+        Some((place, self.under_way[place].1))
+    }
+
+    fn finish(&mut self, place: usize) -> Acknowledged {
+        if let Some((number, _)) = self.under_way.remove(place) {
+            self.finished(number);
+        }
+        if self.under_way.is_empty() {
+            self.under_way.shrink_to(KEPT_CAPACITY);
+        }
+        Acknowledged::Done(None)
+    }
+
+    fn finished(&mut self, number: u64) {
+        self.report.finished.push(number);
+        let is_much = self.report.finished.len() >= REPORTED_AFTER;
+        self.due = self.due.max(if is_much { ReportDue::Now } else { ReportDue::Soon });
+    }
+
+    pub(crate) fn puback(&mut self, id: NonZeroU16) -> Acknowledged {
+        self.last_packet(id, Awaits::PubAck)
+    }
+
+    pub(crate) fn pubcomp(&mut self, id: NonZeroU16) -> Acknowledged {
+        self.last_packet(id, Awaits::PubComp)
+    }
+
+    fn last_packet(&mut self, id: NonZeroU16, came: Awaits) -> Acknowledged {
+        match self.find(id) {
+            Some((place, awaits)) if awaits == came => self.finish(place),
+            Some(_) => Acknowledged::Misplaced,
+            None => Acknowledged::Unknown,
+        }
+    }
+
+    pub(crate) fn pubrec(&mut self, id: NonZeroU16, refused: bool) -> Acknowledged {
+        match self.find(id) {
+            // It may be for a message that is still to be repeated. A PUBREL now would make that a new one to the client.
+            None if self.repeats() => Acknowledged::Done(None),
+            None => Acknowledged::Unknown,
+            Some((_, Awaits::PubAck)) => Acknowledged::Misplaced,
+            Some((place, _)) if refused => self.finish(place),
+            Some((place, Awaits::PubRec)) => {
+                self.under_way[place].1 = Awaits::Commit;
+                self.report.received.push(self.under_way[place].0);
+                self.due = ReportDue::Now;
+                Acknowledged::Done(None)
+            }
+            Some((_, Awaits::Commit)) => Acknowledged::Done(None),
+            Some((_, Awaits::PubComp)) => Acknowledged::Done(Some(Outgoing::PubRel(id, ReasonCode::Success))),
+        }
+    }
+
+    /// The message cannot be sent to this client at all.
+    pub(crate) fn give_up(&mut self, id: NonZeroU16) {
+        if let Some((place, _)) = self.find(id) {
+            self.finish(place);
+        }
+    }
+
+    /// The client's PUBREL came. True when its PUBCOMP follows a commit.
+    pub(crate) fn pubrel(&mut self, id: NonZeroU16, awaited: bool) -> bool {
+        if awaited && self.releasing.insert(id) {
+            self.report.released.push(id);
+            self.due = ReportDue::Now;
+        }
+        self.releasing.contains(&id)
+    }
+
+    pub(crate) fn take_report(&mut self) -> Report {
+        let below = self.below();
+        self.due = ReportDue::Never;
+        self.report.finished.retain(|number| *number >= below);
+        Report { below, ..std::mem::take(&mut self.report) }
+    }
+
+    /// A report is committed: adds the packets that waited for it.
+    pub(crate) fn committed(&mut self, report: &Report, packets: &mut VecDeque<Outgoing>) {
+        self.committed_below = self.committed_below.max(report.below);
+        for number in &report.received {
+            if let Ok(place) = self.under_way.binary_search_by_key(number, |(number, _)| *number) {
+                self.under_way[place].1 = Awaits::PubComp;
+                packets.push_back(Outgoing::PubRel(packet_id(*number), ReasonCode::Success));
+            }
+        }
+        for id in &report.released {
+            self.releasing.remove(id);
+            packets.push_back(Outgoing::PubComp(*id, ReasonCode::Success));
+        }
+    }
+}
