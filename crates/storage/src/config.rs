@@ -13,6 +13,11 @@ pub struct StoreConfig {
     /// How long the witness may stay unsynced after it was written. Zero: it is synced before anything is
     /// acknowledged, at the price of a second `fdatasync` for each group commit (`docs/decisions/0006-sled-with-a-sync-of-our-own.md`).
     pub witness_sync: Duration,
+    /// Bytes at which a segment of the journal is full. It passes this by its last write.
+    pub segment_bytes: u64,
+    /// The journal copies live records to make room only when it is larger than this, and twice as large as they are.
+    /// Several segments.
+    pub journal_slack_bytes: u64,
 }
 
 impl Default for StoreConfig {
@@ -21,6 +26,8 @@ impl Default for StoreConfig {
             cache_capacity_bytes: 16 << 20,
             group_cache_bytes: 512 << 10,
             witness_sync: Duration::from_millis(200),
+            segment_bytes: 64 << 20,
+            journal_slack_bytes: 512 << 20,
         }
     }
 }

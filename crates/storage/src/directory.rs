@@ -1,6 +1,7 @@
 //! The data directory of a node: locked by one process, and marked with whose it is.
 //!
-//! Layout: `lock`, `header`, `starts`, `witness`, `db/` (sled), `snapshots/`.
+//! Layout: `lock`, `header`, `starts`, `witness`, `db/` (sled), `snapshots/`; with inbox groups, `journal/` and
+//! `journal-witness`.
 
 use crate::{
     atomic_file,
@@ -176,7 +177,7 @@ fn lock(path: &Path) -> Result<File, DirectoryError> {
 
 /// A directory without a header is a new one, unless it already holds what only comes after a header.
 fn create_header(path: &Path) -> Result<Header, DirectoryError> {
-    for name in ["witness", "db", "snapshots"] {
+    for name in ["witness", "db", "snapshots", "journal"] {
         if path.join(name).exists() {
             let reason = format!("there is none, though there is `{name}`");
             return Err(DirectoryError::Damaged { path: path.to_owned(), reason });

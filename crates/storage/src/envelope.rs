@@ -44,6 +44,15 @@ impl Place<'_> {
         self.seal_as(FORMAT_VERSION, content)
     }
 
+    /// Frames the content that `parts` make together, at the end of `buffer`.
+    pub(crate) fn seal_onto(self, buffer: &mut Vec<u8>, parts: &[&[u8]]) {
+        let start = buffer.len();
+        buffer.extend_from_slice(&[FORMAT_VERSION, 0, 0, 0, 0]);
+        parts.iter().for_each(|part| buffer.extend_from_slice(part));
+        let (frame, content) = buffer[start..].split_at_mut(FRAME_BYTES);
+        frame[1..].copy_from_slice(&self.checksum(FORMAT_VERSION, content).to_le_bytes());
+    }
+
     /// Frames `content` as another version would.
     pub(crate) fn seal_as(self, version: u8, content: &[u8]) -> Vec<u8> {
         let mut sealed = Vec::with_capacity(FRAME_BYTES + content.len());

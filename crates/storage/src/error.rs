@@ -110,6 +110,14 @@ pub enum StoreError {
         /// How it was noticed.
         reason: String,
     },
+    /// A segment of the journal is damaged or missing.
+    #[error("the journal file {path} cannot be used: {reason}; restore the data directory from a backup, or empty it and let the node join anew", path = path.display())]
+    Journal {
+        /// The file.
+        path: PathBuf,
+        /// How it was noticed.
+        reason: String,
+    },
     /// A group's log is damaged.
     #[error(transparent)]
     Corrupt(#[from] CorruptLog),

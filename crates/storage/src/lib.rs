@@ -11,6 +11,7 @@
 //!   index. Every record carries a format version and a checksum over its place and content (`record`), each entry
 //!   names the term of the one before it (`recovery` walks the chain), and a small file beside the database remembers
 //!   how far each group was acknowledged (`witness`), since sled drops a torn tail without a word.
+//! - The logs of inbox groups are not in sled but in the `journal`, which has a writer and a witness of its own.
 //! - After one failed write, flush or sync the store is failed for good ([`Store::health`]) and acknowledges nothing.
 //!
 //! Start reading at [`Store`], then [`LogStore`], then `writer`.
@@ -24,6 +25,7 @@ mod envelope;
 mod error;
 mod header;
 mod health;
+mod journal;
 mod log;
 pub mod metrics;
 mod raft_types;
@@ -40,6 +42,7 @@ pub use config::StoreConfig;
 pub use directory::DataDirectory;
 pub use error::{CorruptLog, DirectoryError, SnapshotError, StoreError};
 pub use header::{ClusterId, DirectoryId, Identity};
+pub use journal::archive::Kept;
 pub use log::log_store::LogStore;
 pub use log::record::ENTRY_BYTES_MAX;
 pub use raft_types::{

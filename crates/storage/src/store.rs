@@ -1,4 +1,4 @@
-//! The store of a node: one sled database, one witness, one writer thread, and the groups in it.
+//! The store of a node: a sled database and a journal, each with a witness and a writer thread, and the groups in them.
 
 use crate::{
     atomic_file,
@@ -7,6 +7,7 @@ use crate::{
     error::StoreError,
     header::DirectoryId,
     health::Health,
+    journal::{self, writer::Journal},
     log::{
         entry_cache::EntryCache,
         group::Group,
@@ -37,7 +38,7 @@ use std::{
     time::Duration,
 };
 
-/// Most groups in one store: what a slot of the witness has room for.
+/// Most groups in one store, beside the inbox groups: what a slot of the witness has room for.
 pub const GROUPS_MAX: usize = 256;
 
 /// How often, and how long apart, the database is opened anew while sled's threads of a store closed just before in
@@ -47,6 +48,9 @@ const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Key in sled's default tree under which the directory's id is kept.
 const DIRECTORY_KEY: &[u8] = b"directory";
+
+/// An inbox group has so many times the entry cache of another group: one of its entries may fill that.
+const INBOX_CACHE_FACTOR: usize = 8;
 
 /// The store. Dropping it closes it.
 pub struct Store {
@@ -58,7 +62,9 @@ pub struct Store {
 struct Open {
     database: Option<sled::Db>,
     groups: BTreeMap<GroupId, (Arc<Group>, Option<SnapshotStore>)>,
-    thread: Option<JoinHandle<()>>,
+    /// `None` until there is an inbox group, so that the directory stays as earlier releases know it.
+    journal: Option<Arc<Journal>>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 impl Store {
@@ -112,9 +118,34 @@ impl Store {
         let open = Open {
             database: Some(database),
             groups: groups.into_iter().map(|(id, group)| (id, (group, None))).collect(),
-            thread: Some(thread.map_err(io)?),
+            journal: None,
+            threads: vec![thread.map_err(io)?],
         };
-        Ok(Store { shared, directory: directory.clone(), open: Mutex::new(open) })
+        let store = Store { shared, directory: directory.clone(), open: Mutex::new(open) };
+        if journal::recovery::exists(directory) {
+            store.journal(&mut store.open.lock())?;
+        }
+        Ok(store)
+    }
+
+    /// The journal. The first call reads it back, or creates it.
+    fn journal(&self, open: &mut Open) -> Result<Arc<Journal>, StoreError> {
+        if let Some(journal) = &open.journal {
+            return Ok(Arc::clone(journal));
+        }
+        let appender = journal::recovery::open(&self.directory, &self.shared.config)?;
+        open.groups
+            .extend(appender.contents.marks.iter().map(|(id, mark)| (*id, (self.inbox_group(*id, *mark), None))));
+        let (journal, thread) = Journal::start(appender, &self.shared)
+            .map_err(|source| StoreError::Io { path: self.directory.path().to_owned(), source })?;
+        open.threads.push(thread);
+        Ok(Arc::clone(open.journal.insert(journal)))
+    }
+
+    fn inbox_group(&self, id: GroupId, mark: Mark) -> Arc<Group> {
+        let mut cache = EntryCache::new(self.shared.config.group_cache_bytes.saturating_mul(INBOX_CACHE_FACTOR));
+        cache.settle(mark.extent.end());
+        Arc::new(Group::new(id, None, mark, None, cache))
     }
 
     /// The log and the snapshots of a group; an empty one if it is new. Repeated calls give handles to the same. Blocks
@@ -129,9 +160,11 @@ impl Store {
         let Some(database) = open.database.clone() else {
             return Err(StoreError::Unavailable("the store is closed".to_owned()));
         };
-        let count = open.groups.len();
+        let journal = group.as_inboxes().map(|_| self.journal(&mut open)).transpose()?;
+        let count = open.groups.keys().filter(|id| id.as_inboxes().is_none()).count();
         let (log, snapshots) = match open.groups.entry(group) {
             Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) if journal.is_some() => new.insert((self.inbox_group(group, Mark::default()), None)),
             Entry::Vacant(_) if count >= GROUPS_MAX => {
                 return Err(StoreError::TooManyGroups { limit: GROUPS_MAX });
             }
@@ -141,7 +174,7 @@ impl Store {
                     reason: error.to_string(),
                 })?;
                 let cache = EntryCache::new(self.shared.config.group_cache_bytes);
-                new.insert((Arc::new(Group::new(group, tree, Mark::default(), None, cache)), None))
+                new.insert((Arc::new(Group::new(group, Some(tree), Mark::default(), None, cache)), None))
             }
         };
         let snapshots = match snapshots {
@@ -152,7 +185,7 @@ impl Store {
                 snapshots.insert(SnapshotStore::open(&directory, group, purged)?).clone()
             }
         };
-        Ok((LogStore { group: Arc::clone(log), shared: Arc::clone(&self.shared) }, snapshots))
+        Ok((LogStore { group: Arc::clone(log), shared: Arc::clone(&self.shared), journal }, snapshots))
     }
 
     /// The groups that have a log here.
@@ -189,15 +222,18 @@ impl Store {
         self.shared.purged_values.load(Ordering::Relaxed)
     }
 
-    /// Writes what is queued, refuses everything from now on, and waits for the writer thread. Blocks on the disk.
+    /// Writes what is queued, refuses everything from now on, and waits for the writer threads. Blocks on the disk.
     /// Handles that are still around get errors.
     pub fn close(&self) {
         self.shared.queue.close();
         let mut open = self.open.lock();
-        if let Some(thread) = open.thread.take()
-            && thread.join().is_err()
-        {
-            self.shared.health.fail("the storage thread panicked".to_owned());
+        if let Some(journal) = &open.journal {
+            journal.queue.close();
+        }
+        for thread in open.threads.drain(..) {
+            if thread.join().is_err() {
+                self.shared.health.fail("the storage thread panicked".to_owned());
+            }
         }
         let trees: Vec<sled::Tree> = open.groups.values().filter_map(|(group, _)| group.close()).collect();
         let database = open.database.take();

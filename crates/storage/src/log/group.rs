@@ -19,7 +19,7 @@ pub(crate) struct Group {
     pub(crate) id: GroupId,
     /// See [`LogStore::saved_term`](crate::LogStore::saved_term).
     saved_term: AtomicU64,
-    /// `None` once the store is closed, so that the database is not kept open by forgotten handles.
+    /// `None` for a group of the journal, and once the store is closed: forgotten handles must not keep the database open.
     tree: RwLock<Option<sled::Tree>>,
     view: Mutex<View>,
     written: Mutex<Written>,
@@ -57,7 +57,7 @@ impl Group {
     /// A group as found on disk. `leftover` are the removed entries that are still in the tree.
     pub(crate) fn new(
         id: GroupId,
-        tree: sled::Tree,
+        tree: Option<sled::Tree>,
         mark: Mark,
         leftover: Option<Range<u64>>,
         cache: EntryCache,
@@ -66,7 +66,7 @@ impl Group {
         Group {
             id,
             saved_term: AtomicU64::new(mark.vote.map_or(0, |vote| vote.leader_id.term)),
-            tree: RwLock::new(Some(tree)),
+            tree: RwLock::new(tree),
             view: Mutex::new(view),
             written: Mutex::new(Written { mark, leftover }),
         }

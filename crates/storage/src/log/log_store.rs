@@ -5,9 +5,10 @@
 
 use crate::{
     error::{CorruptLog, disk},
+    journal::{self, writer::Journal},
     log::{
         group::Group,
-        queue::{Op, OpKind},
+        queue::{Op, OpKind, Queue},
         record::{self, EntryDecoder, entry_key, parse_entry_key},
         writer::Shared,
     },
@@ -40,6 +41,8 @@ const READ_ATTEMPTS: u32 = 8;
 pub struct LogStore {
     pub(crate) group: Arc<Group>,
     pub(crate) shared: Arc<Shared>,
+    /// Where the log of an inbox group is; any other is in the database.
+    pub(crate) journal: Option<Arc<Journal>>,
 }
 
 impl LogStore {
@@ -60,20 +63,24 @@ impl LogStore {
         self.group.saved_term()
     }
 
-    async fn room(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
+    fn queue(&self) -> &Queue {
+        self.journal.as_ref().map_or(&self.shared.queue, |journal| &journal.queue)
+    }
+
+    pub(crate) async fn room(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
         self.shared.health.check()?;
-        self.shared.queue.room(bytes).await.ok_or_else(|| self.unavailable())
+        self.queue().room(bytes).await.ok_or_else(|| self.unavailable())
     }
 
     fn unavailable(&self) -> io::Error {
         self.shared.health.check().err().unwrap_or_else(|| io::Error::other("the store is closed"))
     }
 
-    fn push(&self, kind: OpKind, permit: OwnedSemaphorePermit) -> Result<(), Op> {
-        self.shared.queue.push(Op { group: Arc::clone(&self.group), kind, permit })
+    pub(crate) fn push(&self, kind: OpKind, permit: OwnedSemaphorePermit) -> Result<(), Op> {
+        self.queue().push(Op { group: Arc::clone(&self.group), kind, permit })
     }
 
-    async fn durable(&self, waiting: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
+    pub(crate) async fn durable(&self, waiting: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
         waiting.await.unwrap_or_else(|_| Err(self.unavailable()))
     }
 
@@ -132,7 +139,10 @@ impl LogStore {
                     format!("entry {index} cannot follow: the log of {} continues at {expected}", self.group.id);
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
             }
-            let record = record::encode_entry(self.group.id, next.map(|(_, term)| term), entry);
+            let record = match self.journal {
+                Some(_) => journal::record::encode_entry(self.group.id, entry),
+                None => record::encode_entry(self.group.id, next.map(|(_, term)| term), entry),
+            };
             encoded.push(record.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?);
             next = Some((index + 1, leader_id.term));
         }
@@ -178,7 +188,8 @@ impl LogStore {
                 // What is missing may have been removed meanwhile.
                 Err(_) if self.changed_under(&stored, truncations) => return Ok(None),
                 Err(error) => {
-                    if error.kind() != io::ErrorKind::Interrupted && self.group.tree().is_some() {
+                    let is_open = self.journal.is_some() || self.group.tree().is_some();
+                    if error.kind() != io::ErrorKind::Interrupted && is_open {
                         self.shared.health.fail(error.to_string());
                     }
                     return Err(error);
@@ -192,11 +203,14 @@ impl LogStore {
         view.truncations != truncations || view.extent.first > stored.start
     }
 
-    /// Reads from the database.
+    /// Reads from the disk.
     async fn read_stored(&self, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
-        let tree = self.group.tree().ok_or_else(|| self.unavailable())?;
         let group = self.group.id;
-        let reading = tokio::task::spawn_blocking(move || read_tree(group, &tree, range, bytes_max));
+        let reading = match (self.journal.clone(), self.group.tree()) {
+            (Some(journal), _) => tokio::task::spawn_blocking(move || journal.read(group, range, bytes_max)),
+            (None, Some(tree)) => tokio::task::spawn_blocking(move || read_tree(group, &tree, range, bytes_max)),
+            (None, None) => return Err(self.unavailable()),
+        };
         reading.await.map_err(|error| match error.is_cancelled() {
             // The runtime is going down; that says nothing about the disk.
             true => io::Error::new(io::ErrorKind::Interrupted, error),

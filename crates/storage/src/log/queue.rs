@@ -4,6 +4,7 @@ use crate::{
     log::{group::Group, record::EncodedEntry},
     raft_types::{LogId, TypeConfig, Vote},
 };
+use bytes::Bytes;
 use openraft::storage::IOFlushed;
 use parking_lot::{Condvar, Mutex};
 use std::{collections::VecDeque, io, sync::Arc, time::Instant};
@@ -42,6 +43,11 @@ pub(crate) enum OpKind {
         after: Option<LogId>,
         done: Done,
     },
+    /// Only the journal keeps them.
+    Excerpts {
+        excerpts: Vec<(u64, Bytes)>,
+        done: Done,
+    },
     Purge {
         upto: LogId,
     },
@@ -57,6 +63,33 @@ impl OpKind {
     /// Whether somebody waits for it to be durable.
     pub(crate) fn is_awaited(&self) -> bool {
         !matches!(self, OpKind::Purge { .. } | OpKind::Committed { .. })
+    }
+}
+
+/// A caller that waits for a write.
+pub(crate) enum Waiting {
+    Append(IOFlushed<TypeConfig>),
+    Other(Done),
+}
+
+impl Waiting {
+    /// Who waits for a write.
+    pub(crate) fn of(kind: OpKind) -> Option<Waiting> {
+        match kind {
+            OpKind::Append { done, .. } => Some(Waiting::Append(done)),
+            OpKind::Vote { done, .. } | OpKind::Truncate { done, .. } | OpKind::Excerpts { done, .. } => {
+                Some(Waiting::Other(done))
+            }
+            OpKind::Purge { .. } | OpKind::Committed { .. } => None,
+        }
+    }
+
+    pub(crate) fn complete(self, result: io::Result<()>) {
+        match self {
+            Waiting::Append(done) => done.io_completed(result),
+            // A caller that went away does not need to hear it.
+            Waiting::Other(done) => drop(done.send(result)),
+        }
     }
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn recover(
     chain.end(extent.last)?;
     cache.settle(extent.end());
     let leftover = leftover.zip(extent.purged).map(|(from, purged)| from..purged.index.saturating_add(1));
-    Ok(Group::new(id, tree, mark, leftover, cache))
+    Ok(Group::new(id, Some(tree), mark, leftover, cache))
 }
 
 /// The entries seen so far, each resting on the one before.

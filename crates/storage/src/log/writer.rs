@@ -1,4 +1,4 @@
-//! The one thread that writes for all groups of a node: it takes everything queued, makes one batch per group of it,
+//! The one thread that writes for all groups in sled: it takes everything queued, makes one batch per group of it,
 //! flushes and syncs once, writes the witness, and only then notifies whoever waits.
 //!
 //! Order within a group is the order of the queue. A batch carries the group's mark, so a vote, an append, a truncation
@@ -11,14 +11,12 @@ use crate::{
     log::{
         group::Group,
         purge::Purger,
-        queue::{Done, Op, OpKind, Queue},
+        queue::{Op, OpKind, Queue, Waiting},
         record::{EntryKey, MARK_KEY, entry_key, parse_entry_key},
         witness::Witness,
     },
     metrics::Metrics,
-    raft_types::TypeConfig,
 };
-use openraft::storage::IOFlushed;
 use rollcall_types::GroupId;
 use sled::{
     Transactional as _,
@@ -53,6 +51,26 @@ pub(crate) struct Shared {
     pub(crate) config: StoreConfig,
 }
 
+impl Shared {
+    /// The end of a writer: closes its queue, and gives an error to all who still wait.
+    pub(crate) fn refuse_all(&self, queue: &Queue, staged: impl IntoIterator<Item = Waiting>) {
+        queue.close();
+        let error = || self.health.check().err().unwrap_or_else(|| io::Error::other("the store is closed"));
+        for waiting in staged {
+            waiting.complete(Err(error()));
+        }
+        loop {
+            let taken = queue.take(None);
+            for waiting in taken.ops.into_iter().filter_map(|op| Waiting::of(op.kind)) {
+                waiting.complete(Err(error()));
+            }
+            if taken.closed {
+                return;
+            }
+        }
+    }
+}
+
 pub(crate) struct Writer {
     pub(crate) shared: Arc<Shared>,
     pub(crate) database: sled::Db,
@@ -85,30 +103,6 @@ struct StagedGroup {
     purge_from: Option<u64>,
 }
 
-enum Waiting {
-    Append(IOFlushed<TypeConfig>),
-    Other(Done),
-}
-
-impl Waiting {
-    /// Who waits for a write that will not be carried out.
-    fn of(kind: OpKind) -> Option<Waiting> {
-        match kind {
-            OpKind::Append { done, .. } => Some(Waiting::Append(done)),
-            OpKind::Vote { done, .. } | OpKind::Truncate { done, .. } => Some(Waiting::Other(done)),
-            OpKind::Purge { .. } | OpKind::Committed { .. } => None,
-        }
-    }
-
-    fn complete(self, result: io::Result<()>) {
-        match self {
-            Waiting::Append(done) => done.io_completed(result),
-            // A caller that went away does not need to hear it.
-            Waiting::Other(done) => drop(done.send(result)),
-        }
-    }
-}
-
 impl Writer {
     /// Runs until the queue is closed and empty, or the store fails.
     pub(crate) fn run(mut self) {
@@ -120,20 +114,7 @@ impl Writer {
             // sled may be in any state: running its destructors could hang or write.
             std::mem::forget(self);
         }
-        shared.queue.close();
-        let error = || shared.health.check().err().unwrap_or_else(|| io::Error::other("the store is closed"));
-        for waiting in staged.waiting {
-            waiting.complete(Err(error()));
-        }
-        loop {
-            let taken = shared.queue.take(None);
-            for waiting in taken.ops.into_iter().filter_map(|op| Waiting::of(op.kind)) {
-                waiting.complete(Err(error()));
-            }
-            if taken.closed {
-                return;
-            }
-        }
+        shared.refuse_all(&shared.queue, staged.waiting);
     }
 
     fn serve(&mut self, staged: &mut Staged) {
@@ -227,6 +208,7 @@ impl Writer {
                 mark.extent.truncate_after(after);
                 target.remove_from(mark.extent.end())?;
             }
+            OpKind::Excerpts { done, .. } => drop(done.send(Err(io::ErrorKind::Unsupported.into()))),
             OpKind::Purge { upto } => {
                 target.purge_from.get_or_insert(mark.extent.first);
                 mark.extent.purge(upto);

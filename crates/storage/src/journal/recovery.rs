@@ -1,0 +1,125 @@
+//! Reading the journal back at open, and refusing it unless it holds all that was acknowledged.
+//!
+//! What follows the last whole commit of the last segment is a torn write, and is cut off, unless the witness knows of a
+//! later commit: then it is damage. A bad record anywhere else is damage, too. A refused journal is left as it is.
+
+use crate::{
+    atomic_file,
+    config::StoreConfig,
+    directory::DataDirectory,
+    envelope::EnvelopeError,
+    error::{CorruptLog, StoreError},
+    journal::{
+        appender::{Appender, Contents},
+        record::{self, Head, Key, LENGTH_BYTES, RECORD_BYTES_MAX, RecordError},
+        segment::{Folder, Location, Segment},
+    },
+    log::witness::Witness,
+};
+use std::{
+    io::{self, BufReader, Read as _},
+    sync::Arc,
+};
+
+/// Bytes of one read from a segment.
+const READ_BYTES: usize = 1 << 20;
+
+/// Whether the directory has any part of a journal.
+pub(crate) fn exists(directory: &DataDirectory) -> bool {
+    let folder = Folder::new(directory.path(), directory.id());
+    folder.path.exists() || folder.witness_path().exists()
+}
+
+/// Reads and checks the whole journal; creates it where there is none. Blocks on the disk.
+pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Appender, StoreError> {
+    let folder = Folder::new(directory.path(), directory.id());
+    let path = folder.path.clone();
+    let io = |source: io::Error| StoreError::Io { path: path.clone(), source };
+    let numbers = folder.list().map_err(io)?;
+    let witness = match Witness::open(&folder.witness_path(), directory.id())? {
+        Some(witness) => witness,
+        None if numbers.is_empty() => Witness::create(&folder.witness_path(), directory.id())?,
+        None => return Err(StoreError::Witness { path: folder.witness_path(), reason: "it is missing".to_owned() }),
+    };
+    let mut contents = Contents::default();
+    let mut last = None;
+    for number in &numbers {
+        let segment = folder.open(*number).map_err(io)?;
+        scan(&folder, &segment, numbers.last() == Some(number), &mut contents)?;
+        last = Some(segment);
+    }
+    let mut expected = contents.first_segment..numbers.last().copied().unwrap_or(0);
+    if let Some(lost) = expected.find(|number| !contents.ends.contains_key(number)) {
+        return Err(StoreError::Journal { path: folder.path_of(lost), reason: "the file is missing".to_owned() });
+    }
+    check_groups(&contents, &witness)?;
+    let last = last.map_or_else(|| folder.create(0), Ok).map_err(io)?;
+    last.file.set_len(contents.ends.get(&last.number).copied().unwrap_or(0)).map_err(io)?;
+    // After a kill the last commit, and the name of its file, may have been read from memory.
+    last.file.sync_data().and_then(|()| atomic_file::sync_directory(&path)).map_err(io)?;
+    let mut appender = Appender::new(folder, witness, contents, last, config.clone());
+    appender.delete_retired().map_err(io)?;
+    Ok(appender)
+}
+
+/// Adds the whole commits of a segment to `contents`.
+fn scan(folder: &Folder, segment: &Arc<Segment>, is_last: bool, contents: &mut Contents) -> Result<(), StoreError> {
+    let io = |source: io::Error| StoreError::Io { path: folder.path_of(segment.number), source };
+    let damaged = |reason: String| StoreError::Journal { path: folder.path_of(segment.number), reason };
+    let file_bytes = segment.file.metadata().map_err(io)?.len();
+    let mut reader = BufReader::with_capacity(READ_BYTES, &segment.file);
+    let (mut offset, mut end) = (0, 0);
+    let (mut sealed, mut values) = (Vec::new(), Vec::new());
+    while offset + LENGTH_BYTES as u64 <= file_bytes {
+        let mut length = [0; LENGTH_BYTES];
+        reader.read_exact(&mut length).map_err(io)?;
+        let length = u32::from_le_bytes(length);
+        let next = offset + LENGTH_BYTES as u64 + u64::from(length);
+        if next > file_bytes || length as usize > RECORD_BYTES_MAX {
+            break;
+        }
+        sealed.resize(length as usize, 0);
+        reader.read_exact(&mut sealed).map_err(io)?;
+        match record::decode(segment.address(offset), &sealed) {
+            Ok((Head::Value(key), _)) => {
+                values
+                    .push((key, Location { segment: Arc::clone(segment), offset, length, is_excerpt: key.is_excerpt }));
+            }
+            Ok((Head::Commit(commit), _)) => {
+                if contents.sequence != 0 && commit.sequence != contents.sequence + 1 {
+                    return Err(damaged(format!("write {} follows write {}", commit.sequence, contents.sequence)));
+                }
+                contents.index.lock().commit(std::mem::take(&mut values), &commit.marks);
+                contents.marks.extend(commit.marks);
+                (contents.sequence, contents.first_segment, end) = (commit.sequence, commit.first_segment, next);
+            }
+            Err(RecordError::Envelope(EnvelopeError::Short | EnvelopeError::Checksum)) => break,
+            Err(error) => return Err(damaged(format!("the record at byte {offset}: {error}"))),
+        }
+        offset = next;
+    }
+    if !is_last && (end == 0 || end != file_bytes) {
+        return Err(damaged(format!("the record at byte {offset} is damaged or cut short")));
+    }
+    contents.ends.insert(segment.number, end);
+    Ok(())
+}
+
+/// Each group has come as far as it was acknowledged, and its log has no hole.
+fn check_groups(contents: &Contents, witness: &Witness) -> Result<(), CorruptLog> {
+    for (&group, &witnessed) in witness.revisions() {
+        let revision = contents.marks.get(&group).map_or(0, |mark| mark.revision);
+        if revision < witnessed {
+            let reason = format!("write {witnessed} was acknowledged, but the journal ends with write {revision}");
+            return Err(CorruptLog { group, index: None, reason });
+        }
+    }
+    let records = contents.index.lock();
+    for (&group, mark) in &contents.marks {
+        let is_missing = |&index: &u64| records.get(Key { group, index, is_excerpt: false }).is_none();
+        if let Some(index) = (mark.extent.first..mark.extent.end()).find(is_missing) {
+            return Err(CorruptLog { group, index: Some(index), reason: "the entry is missing".to_owned() });
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,125 @@
+//! The files of the journal: their names, and reading one record back.
+
+use crate::{
+    atomic_file,
+    error::CorruptLog,
+    header::DirectoryId,
+    journal::record::{self, Address, Head, Key, LENGTH_BYTES},
+    raft_types::Entry,
+};
+use bytes::Bytes;
+use std::{
+    fmt::Display,
+    fs::{self, File, OpenOptions},
+    io,
+    os::unix::fs::FileExt as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// The folder of the segments.
+pub(crate) struct Folder {
+    pub(crate) path: PathBuf,
+    directory: DirectoryId,
+}
+
+/// An open segment. Whoever holds it can read it, even after it is deleted.
+pub(crate) struct Segment {
+    pub(crate) number: u64,
+    pub(crate) file: File,
+    directory: DirectoryId,
+}
+
+/// Where the record of an entry or an excerpt is.
+#[derive(Clone)]
+pub(crate) struct Location {
+    pub(crate) segment: Arc<Segment>,
+    pub(crate) offset: u64,
+    pub(crate) length: u32,
+    pub(crate) is_excerpt: bool,
+}
+
+impl Folder {
+    pub(crate) fn new(data: &Path, directory: DirectoryId) -> Folder {
+        Folder { path: data.join("journal"), directory }
+    }
+
+    /// Beside the folder, so that the loss of either shows.
+    pub(crate) fn witness_path(&self) -> PathBuf {
+        self.path.with_file_name("journal-witness")
+    }
+
+    pub(crate) fn path_of(&self, number: u64) -> PathBuf {
+        self.path.join(format!("segment-{number:012}"))
+    }
+
+    /// The numbers of the segments, ascending.
+    pub(crate) fn list(&self) -> io::Result<Vec<u64>> {
+        let listing = match fs::read_dir(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            listing => listing?,
+        };
+        let mut numbers = Vec::new();
+        for item in listing {
+            let name = item?.file_name();
+            numbers.extend(name.to_str().and_then(|name| name.strip_prefix("segment-")?.parse::<u64>().ok()));
+        }
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
+    pub(crate) fn open(&self, number: u64) -> io::Result<Arc<Segment>> {
+        let file = OpenOptions::new().read(true).write(true).open(self.path_of(number))?;
+        Ok(Arc::new(Segment { number, file, directory: self.directory }))
+    }
+
+    /// An empty segment with a durable name.
+    pub(crate) fn create(&self, number: u64) -> io::Result<Arc<Segment>> {
+        atomic_file::create_directory(&self.path)?;
+        File::create_new(self.path_of(number))?;
+        atomic_file::sync_directory(&self.path)?;
+        self.open(number)
+    }
+
+    /// Durably, so that no crash brings it back without the one behind it.
+    pub(crate) fn delete(&self, number: u64) -> io::Result<()> {
+        atomic_file::remove_if_there(&self.path_of(number))?;
+        atomic_file::sync_directory(&self.path)
+    }
+}
+
+impl Segment {
+    pub(crate) fn address(&self, offset: u64) -> Address {
+        Address { directory: self.directory, segment: self.number, offset }
+    }
+}
+
+impl Location {
+    /// What the record takes on disk.
+    pub(crate) fn bytes(&self) -> u64 {
+        u64::from(self.length) + LENGTH_BYTES as u64
+    }
+
+    /// The record's body. Blocks on the disk.
+    pub(crate) fn read(&self, key: Key) -> Result<Bytes, CorruptLog> {
+        let mut sealed = vec![0; self.length as usize];
+        let read = self.segment.file.read_exact_at(&mut sealed, self.offset + LENGTH_BYTES as u64);
+        read.map_err(|error| self.damaged(key, &error))?;
+        let sealed = Bytes::from(sealed);
+        match record::decode(self.segment.address(self.offset), &sealed) {
+            Ok((head, body)) if head == Head::Value(key) => Ok(sealed.slice_ref(body)),
+            Ok(_) => Err(self.damaged(key, &"it is another record")),
+            Err(error) => Err(self.damaged(key, &error)),
+        }
+    }
+
+    /// The entry that the record holds. Blocks on the disk.
+    pub(crate) fn read_entry(&self, key: Key) -> Result<Entry, CorruptLog> {
+        postcard::from_bytes(&self.read(key)?).map_err(|error| self.damaged(key, &error))
+    }
+
+    fn damaged(&self, key: Key, reason: &dyn Display) -> CorruptLog {
+        let reason = format!("byte {} of segment {} of the journal: {reason}", self.offset, self.segment.number);
+        CorruptLog { group: key.group, index: Some(key.index), reason }
+    }
+}

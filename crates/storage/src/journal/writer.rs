@@ -1,0 +1,160 @@
+//! The one thread that writes for all inbox groups of a node: it takes everything queued, appends it, syncs once, and only
+//! then notifies whoever waits. It shares health and metrics with the writer of the database.
+
+use crate::{
+    error::CorruptLog,
+    journal::{appender::Appender, index::Index, record::Key},
+    log::{
+        queue::{Op, OpKind, Queue, Waiting},
+        writer::{Shared, UNAWAITED_DELAY},
+    },
+    raft_types::Entry,
+};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rollcall_types::GroupId;
+use std::{
+    io,
+    ops::Range,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{Arc, atomic::Ordering},
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
+
+/// How often an idle writer looks whether released records have made room.
+const COMPACTION_LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// What the writer shares with the logs of the inbox groups.
+pub(crate) struct Journal {
+    pub(crate) queue: Queue,
+    pub(crate) index: Arc<Mutex<Index>>,
+}
+
+impl Journal {
+    /// Starts the writer. It runs until the queue is closed and empty, or the store fails.
+    pub(crate) fn start(appender: Appender, shared: &Arc<Shared>) -> io::Result<(Arc<Journal>, JoinHandle<()>)> {
+        let journal = Arc::new(Journal { queue: Queue::new(), index: Arc::clone(&appender.contents.index) });
+        let writer = Writer { shared: Arc::clone(shared), journal: Arc::clone(&journal), appender, staged: Vec::new() };
+        Ok((journal, thread::Builder::new().name("rollcall-journal".to_owned()).spawn(move || writer.run())?))
+    }
+
+    /// All entries of the range, or as many as `bytes_max` allows; a hole is an error. Blocks on the disk.
+    pub(crate) fn read(&self, group: GroupId, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for index in range {
+            let key = Key { group, index, is_excerpt: false };
+            let missing = || CorruptLog { group, index: Some(index), reason: "the entry is missing".to_owned() };
+            let location = self.index.lock().get(key).cloned().ok_or_else(missing)?;
+            bytes += location.length as usize;
+            if bytes_max.is_some_and(|max| bytes > max) && !entries.is_empty() {
+                break;
+            }
+            entries.push(location.read_entry(key)?);
+        }
+        Ok(entries)
+    }
+}
+
+struct Writer {
+    shared: Arc<Shared>,
+    journal: Arc<Journal>,
+    appender: Appender,
+    /// Taken, and not durable yet.
+    staged: Vec<Op>,
+}
+
+impl Writer {
+    fn run(mut self) {
+        match catch_unwind(AssertUnwindSafe(|| self.serve())) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => self.shared.health.fail(error.to_string()),
+            Err(_) => self.shared.health.fail("the journal thread panicked".to_owned()),
+        }
+        self.shared.refuse_all(&self.journal.queue, self.staged.into_iter().filter_map(|op| Waiting::of(op.kind)));
+    }
+
+    fn serve(&mut self) -> io::Result<()> {
+        let (mut commit_due, mut witness_due) = (None, None);
+        loop {
+            let is_compacting = self.appender.is_compacting();
+            let look = Instant::now() + if is_compacting { Duration::ZERO } else { COMPACTION_LOOK_EVERY };
+            let taken = self.journal.queue.take([Some(look), commit_due, witness_due].into_iter().flatten().min());
+            let is_awaited = taken.ops.iter().any(|op| op.kind.is_awaited());
+            self.staged.extend(taken.ops);
+            self.shared.health.check()?;
+            let now = Instant::now();
+            let is_due = |due: &mut Option<Instant>, delay| taken.closed || now >= *due.get_or_insert(now + delay);
+            if is_awaited || is_compacting || (!self.staged.is_empty() && is_due(&mut commit_due, UNAWAITED_DELAY)) {
+                self.commit()?;
+                self.appender.delete_retired()?;
+                commit_due = None;
+            }
+            if self.appender.witness.is_unsynced() && is_due(&mut witness_due, self.shared.config.witness_sync) {
+                self.appender.sync_witness()?;
+                witness_due = None;
+            }
+            if taken.closed {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Makes everything staged durable, then acknowledges. On an error nothing was acknowledged.
+    fn commit(&mut self) -> io::Result<()> {
+        let begun = Instant::now();
+        let values = self.take_values();
+        let entries = values.len();
+        let bytes = self.appender.commit(values)?;
+        let metrics = &self.shared.metrics;
+        metrics.sync_seconds.record(begun.elapsed());
+        metrics.commits.increment(1);
+        metrics.commit_entries.record(entries as f64);
+        metrics.commit_bytes.record(bytes as f64);
+        self.shared.commits.fetch_add(1, Ordering::Relaxed);
+        for op in self.staged.drain(..) {
+            let mut view = op.group.view();
+            match &op.kind {
+                OpKind::Append { last, truncations, .. } if *truncations == view.truncations => {
+                    view.cache.durable(last.index + 1);
+                }
+                OpKind::Vote { vote, .. } => view.vote = Some(*vote),
+                _ => {}
+            }
+            drop(view);
+            if let Some(waiting) = Waiting::of(op.kind) {
+                waiting.complete(Ok(()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the marks as the staged writes say, and takes their records out of them.
+    fn take_values(&mut self) -> Vec<(Key, Bytes)> {
+        let mut values = Vec::new();
+        for op in &mut self.staged {
+            let group = op.group.id;
+            let mark = self.appender.mark(group);
+            match &mut op.kind {
+                OpKind::Append { entries, last, .. } => {
+                    if let Some(first) = entries.first() {
+                        mark.extent.append(first.index, *last);
+                    }
+                    for entry in entries.drain(..) {
+                        let key = Key { group, index: entry.index, is_excerpt: false };
+                        values.extend(entry.parts.into_iter().map(|body| (key, body.into())));
+                    }
+                }
+                OpKind::Excerpts { excerpts, .. } => {
+                    values
+                        .extend(excerpts.drain(..).map(|(index, body)| (Key { group, index, is_excerpt: true }, body)));
+                }
+                OpKind::Vote { vote, .. } => mark.vote = Some(*vote),
+                OpKind::Truncate { after, .. } => mark.extent.truncate_after(*after),
+                OpKind::Purge { upto } => mark.extent.purge(*upto),
+                OpKind::Committed { committed } => mark.committed = *committed,
+            }
+        }
+        values
+    }
+}
