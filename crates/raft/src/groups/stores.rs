@@ -14,18 +14,19 @@ use crate::{
     },
 };
 use async_trait::async_trait;
+use bytes::Bytes;
 use openraft::{
-    Config, Raft,
+    Config, Raft, SnapshotPolicy,
     storage::{RaftLogReader as _, RaftLogStorage},
 };
-use rollcall_storage::{Entry, LogStore, SnapshotMeta, SnapshotStore, Store, TypeConfig};
+use rollcall_storage::{Entry, Kept, LogStore, SnapshotMeta, SnapshotStore, Store, TypeConfig};
 use rollcall_types::GroupId;
 use std::{io, ops::Range, sync::Arc};
 
 /// The logs and snapshots of a node's groups.
 pub trait Stores: Send + Sync + 'static {
     /// The log of a group.
-    type Log: RaftLogStorage<TypeConfig> + SavedTerm + Clone;
+    type Log: RaftLogStorage<TypeConfig> + SavedTerm + Archive + Clone;
     /// The snapshots of a group.
     type Snapshots: Snapshots;
 
@@ -43,6 +44,21 @@ pub trait Stores: Send + Sync + 'static {
 pub trait SavedTerm: Send + Sync + 'static {
     /// The highest term of which this node ever began to save a vote.
     fn saved_term(&self) -> u64;
+}
+
+/// What the log of an inbox group keeps for the sake of messages, even of purged entries.
+#[async_trait]
+pub trait Archive: Send + Sync + 'static {
+    /// See [`LogStore::read_kept`].
+    async fn read_kept(&self, index: u64) -> io::Result<Option<Kept>>;
+    /// See [`LogStore::save_excerpts`].
+    async fn save_excerpts(&self, excerpts: Vec<(u64, Bytes)>) -> io::Result<()>;
+    /// See [`LogStore::has_excerpt`].
+    fn has_excerpt(&self, index: u64) -> bool;
+    /// See [`LogStore::archived`].
+    fn archived(&self, from: u64, most: usize) -> Vec<(u64, u64)>;
+    /// See [`LogStore::release`].
+    fn release(&self, indexes: &[u64]);
 }
 
 /// The entries of a log that nobody writes.
@@ -95,6 +111,48 @@ impl Snapshots for SnapshotStore {
     }
 }
 
+#[async_trait]
+impl Archive for LogStore {
+    async fn read_kept(&self, index: u64) -> io::Result<Option<Kept>> {
+        LogStore::read_kept(self, index).await
+    }
+
+    async fn save_excerpts(&self, excerpts: Vec<(u64, Bytes)>) -> io::Result<()> {
+        LogStore::save_excerpts(self, excerpts).await
+    }
+
+    fn has_excerpt(&self, index: u64) -> bool {
+        LogStore::has_excerpt(self, index)
+    }
+
+    fn archived(&self, from: u64, most: usize) -> Vec<(u64, u64)> {
+        LogStore::archived(self, from, most)
+    }
+
+    fn release(&self, indexes: &[u64]) {
+        LogStore::release(self, indexes);
+    }
+}
+
+/// The snapshots of an inbox group. An entry may be applied before this node's disk has it, and a snapshot that outlived
+/// such an entry would name messages that are not here. So each waits for the log.
+struct AfterLog<S: Stores> {
+    log: S::Log,
+    snapshots: S::Snapshots,
+}
+
+#[async_trait]
+impl<S: Stores> Snapshots for AfterLog<S> {
+    async fn save(&self, meta: SnapshotMeta, content: Vec<u8>) -> io::Result<()> {
+        self.log.save_excerpts(Vec::new()).await?;
+        self.snapshots.save(meta, content).await
+    }
+
+    async fn load(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
+        self.snapshots.load().await
+    }
+}
+
 /// A running Raft instance and its log's promise.
 pub(crate) type Started = (Raft<TypeConfig, Machine>, Arc<dyn SavedTerm>);
 
@@ -124,6 +182,8 @@ pub(crate) trait StartRaft: Send + Sync + 'static {
     /// See [`Stores::known`].
     fn known_groups(&self) -> Vec<GroupId>;
 
+    fn archive(&self, group: GroupId) -> Result<Arc<dyn Archive>, String>;
+
     async fn start(
         &self,
         group: GroupId,
@@ -140,6 +200,10 @@ impl<S: Stores> StartRaft for S {
         self.known()
     }
 
+    fn archive(&self, group: GroupId) -> Result<Arc<dyn Archive>, String> {
+        Ok(Arc::new(self.open(group)?.0))
+    }
+
     async fn start(
         &self,
         group: GroupId,
@@ -149,7 +213,17 @@ impl<S: Stores> StartRaft for S {
         replica: Arc<dyn AnyReplica>,
     ) -> Result<Started, String> {
         let (log, snapshots) = self.open(group)?;
-        let machine = Machine::new(replica, Arc::new(snapshots));
+        let config = match group.as_inboxes() {
+            // openraft counts entries. An inbox group takes snapshots and purges by bytes, itself.
+            Some(_) => {
+                Config { snapshot_policy: SnapshotPolicy::Never, max_in_snapshot_log_to_keep: u64::MAX, ..config }
+            }
+            None => config,
+        };
+        let machine = match group.as_inboxes() {
+            Some(_) => Machine::new(replica, Arc::new(AfterLog::<S> { log: log.clone(), snapshots })),
+            None => Machine::new(replica, Arc::new(snapshots)),
+        };
         let raft = Raft::new(me, Arc::new(config), network, log.clone(), machine).await.map_err(|e| e.to_string())?;
         Ok((raft, Arc::new(log)))
     }

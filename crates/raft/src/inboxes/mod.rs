@@ -1,1 +1,3 @@
 //! The inboxes of persistent sessions in the logs of the inbox groups.
+
+pub(crate) mod storage;

@@ -38,6 +38,14 @@ pub trait Replicated: Sized + Send + Sync + 'static {
     fn real_time(&self) -> &RealTime;
     /// Applies one command at its position. Never fails: every refusal is an outcome.
     fn apply(&mut self, index: LogIndex, command: Self::Command) -> Self::Outcome;
+    /// A copy to encode while the log goes on, where copying is much faster than encoding.
+    fn copy_for_snapshot(&self) -> Option<Self> {
+        None
+    }
+    /// Becomes the state of a snapshot.
+    fn replace(&mut self, restored: Self) {
+        *self = restored;
+    }
     /// The state as a snapshot holds it.
     ///
     /// # Errors
@@ -67,6 +75,15 @@ pub struct Replica<S> {
     clock: Mutex<ClusterClock>,
     /// Of the state; here, so that whoever asks need not wait for a look at it.
     real_time_ahead_ms: AtomicI64,
+    growth: Mutex<Growth>,
+}
+
+/// The commands that were applied since the last snapshot was taken or restored, and the size of that.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Growth {
+    pub(crate) entries: u64,
+    pub(crate) bytes: u64,
+    pub(crate) snapshot_bytes: u64,
 }
 
 /// The state and how far the log is applied to it.
@@ -112,6 +129,7 @@ impl<S: Replicated> Replica<S> {
         Replica {
             real_time_ahead_ms: AtomicI64::new(state.real_time().ahead_ms()),
             clock: Mutex::new(clock),
+            growth: Mutex::default(),
             applied: RwLock::new(Applied { state, last: None, membership: StoredMembership::default(), restored: 0 }),
             position: watch::Sender::new(Position::default()),
         }
@@ -146,6 +164,10 @@ impl<S: Replicated> Replica<S> {
         *self.position.borrow()
     }
 
+    pub(crate) fn growth(&self) -> Growth {
+        *self.growth.lock()
+    }
+
     /// Sees every move of [`Self::position`].
     pub fn watch(&self) -> watch::Receiver<Position> {
         self.position.subscribe()
@@ -161,6 +183,12 @@ pub(crate) trait AnyReplica: Send + Sync + 'static {
 }
 
 impl<S: Replicated> Replica<S> {
+    fn grown(&self, bytes: usize) {
+        let mut growth = self.growth.lock();
+        growth.entries += 1;
+        growth.bytes += bytes as u64;
+    }
+
     fn moved(&self, last: Option<&LogId>) {
         if let Some(last) = last {
             let position = Position { index: last.index, term: last.leader_id.term };
@@ -183,6 +211,7 @@ impl<S: Replicated> AnyReplica for Replica<S> {
                 self.real_time_ahead_ms.store(applied.state.real_time().ahead_ms(), Ordering::Relaxed);
                 drop(applied);
                 self.clock.lock().applied(time, boot_time());
+                self.grown(bytes.as_ref().len());
                 S::encode_outcome(&outcome).map_err(io::Error::other)?
             }
             EntryPayload::Blank => {
@@ -207,8 +236,18 @@ impl<S: Replicated> AnyReplica for Replica<S> {
 
     fn snapshot(&self) -> io::Result<(Option<LogId>, StoredMembership, Vec<u8>)> {
         let applied = self.applied.read();
-        let bytes = applied.state.encode().map_err(io::Error::other)?;
-        Ok((applied.last, applied.membership.clone(), bytes))
+        let (last, membership) = (applied.last, applied.membership.clone());
+        *self.growth.lock() = Growth::default();
+        let encoded = match applied.state.copy_for_snapshot() {
+            Some(copy) => {
+                drop(applied);
+                copy.encode()
+            }
+            None => applied.state.encode(),
+        };
+        let bytes = encoded.map_err(io::Error::other)?;
+        self.growth.lock().snapshot_bytes = bytes.len() as u64;
+        Ok((last, membership, bytes))
     }
 
     fn restore(&self, last: Option<LogId>, membership: StoredMembership, bytes: &[u8]) -> io::Result<()> {
@@ -217,11 +256,12 @@ impl<S: Replicated> AnyReplica for Replica<S> {
         self.real_time_ahead_ms.store(state.real_time().ahead_ms(), Ordering::Relaxed);
         {
             let mut applied = self.applied.write();
-            applied.state = state;
+            applied.state.replace(state);
             applied.last = last;
             applied.membership = membership;
             applied.restored += 1;
         }
+        *self.growth.lock() = Growth { snapshot_bytes: bytes.len() as u64, ..Growth::default() };
         self.moved(last.as_ref());
         Ok(())
     }

@@ -2,9 +2,10 @@
 //! node. What readers of a running process see is not its business (`log`).
 
 use crate::world::chance::Chance;
+use bytes::Bytes;
 use openraft::entry::RaftEntry as _;
 use parking_lot::Mutex;
-use rollcall_storage::{Entry, LogId, SnapshotMeta, Vote};
+use rollcall_storage::{Entry, Kept, LogId, SnapshotMeta, Vote};
 use rollcall_types::GroupId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -44,6 +45,8 @@ pub(crate) enum Change {
     Purge { upto: LogId },
     Committed(Option<LogId>),
     Snapshot(SnapshotMeta, Vec<u8>),
+    Excerpts(Vec<(u64, Bytes)>),
+    Release(Vec<u64>),
 }
 
 /// What is kept of one group.
@@ -53,6 +56,8 @@ pub(crate) struct Image {
     pub(crate) committed: Option<LogId>,
     pub(crate) purged: Option<LogId>,
     pub(crate) entries: BTreeMap<u64, Entry>,
+    /// Purged entries and excerpts. Only inbox groups read and release them.
+    pub(crate) archive: BTreeMap<u64, Kept>,
     pub(crate) snapshot: Option<(SnapshotMeta, Vec<u8>)>,
 }
 
@@ -85,9 +90,16 @@ impl Image {
                 self.entries.split_off(&keep);
             }
             Change::Purge { upto } => {
-                self.entries = self.entries.split_off(&(upto.index + 1));
+                let later = self.entries.split_off(&(upto.index + 1));
+                for (index, entry) in std::mem::replace(&mut self.entries, later) {
+                    self.archive.entry(index).or_insert(Kept::Entry(entry));
+                }
                 self.purged = self.purged.max(Some(upto));
             }
+            Change::Excerpts(excerpts) => {
+                self.archive.extend(excerpts.into_iter().map(|(index, bytes)| (index, Kept::Excerpt(bytes))));
+            }
+            Change::Release(indexes) => self.archive.retain(|index, _| !indexes.contains(index)),
             Change::Committed(committed) => self.committed = committed,
             Change::Snapshot(meta, content) => {
                 if self.snapshot.as_ref().is_none_or(|(before, _)| before.last_log_id <= meta.last_log_id) {

@@ -9,14 +9,15 @@ use crate::world::{
     journal::{Event, Journal},
 };
 use async_trait::async_trait;
+use bytes::Bytes;
 use openraft::{
     OptionalSend, RaftLogReader,
     storage::{IOFlushed, LogState, RaftLogStorage},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::mutants::Mutant;
-use rollcall_raft::{SavedTerm, Snapshots, Stores};
-use rollcall_storage::{Entry, EntryPayload, LogId, SnapshotMeta, TypeConfig, Vote};
+use rollcall_raft::{Archive, SavedTerm, Snapshots, Stores};
+use rollcall_storage::{Entry, EntryPayload, Kept, LogId, SnapshotMeta, TypeConfig, Vote};
 use rollcall_types::GroupId;
 use std::{
     collections::BTreeMap,
@@ -182,6 +183,44 @@ impl MemoryLog {
 impl SavedTerm for MemoryLog {
     fn saved_term(&self) -> u64 {
         self.saved_term.load(Ordering::SeqCst)
+    }
+}
+
+#[async_trait]
+impl Archive for MemoryLog {
+    async fn read_kept(&self, index: u64) -> io::Result<Option<Kept>> {
+        self.writer.check()?;
+        let view = self.view.lock();
+        Ok(view.archive.get(&index).cloned().or_else(|| view.entries.get(&index).cloned().map(Kept::Entry)))
+    }
+
+    async fn save_excerpts(&self, excerpts: Vec<(u64, Bytes)>) -> io::Result<()> {
+        self.writer.check()?;
+        let change = Change::Excerpts(excerpts);
+        self.writer.durable(self.group, change.clone()).await?;
+        self.view.lock().change(change);
+        Ok(())
+    }
+
+    fn has_excerpt(&self, index: u64) -> bool {
+        matches!(self.view.lock().archive.get(&index), Some(Kept::Excerpt(_)))
+    }
+
+    fn archived(&self, from: u64, most: usize) -> Vec<(u64, u64)> {
+        let bytes = |kept: &Kept| match kept {
+            Kept::Excerpt(bytes) => bytes.len(),
+            Kept::Entry(Entry { payload: EntryPayload::Normal(command), .. }) => command.0.len(),
+            Kept::Entry(_) => 0,
+        };
+        let view = self.view.lock();
+        let end = view.purged.map_or(0, |purged| purged.index + 1);
+        view.archive.range(from.min(end)..end).take(most).map(|(index, kept)| (*index, bytes(kept) as u64)).collect()
+    }
+
+    fn release(&self, indexes: &[u64]) {
+        if !indexes.is_empty() {
+            self.change(Change::Release(indexes.to_vec()), Done::Nobody);
+        }
     }
 }
 

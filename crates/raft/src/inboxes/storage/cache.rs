@@ -1,0 +1,52 @@
+//! The decoded messages of one group in memory, by log entry. What came first leaves first.
+
+use crate::inboxes::storage::excerpt::Excerpt;
+use rollcall_types::LogIndex;
+use std::{
+    collections::{BTreeMap, VecDeque, btree_map::Entry},
+    sync::Arc,
+};
+
+/// Excerpts within a bound in bytes. The newest stays whatever its size.
+#[derive(Default)]
+pub(super) struct Cache {
+    excerpts: BTreeMap<LogIndex, Arc<Excerpt>>,
+    /// The same in the order in which they came, with their bytes.
+    arrivals: VecDeque<(LogIndex, usize)>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Cache {
+    pub(super) fn new(bytes_max: usize) -> Cache {
+        Cache { bytes_max, ..Cache::default() }
+    }
+
+    pub(super) fn get(&self, index: LogIndex) -> Option<Arc<Excerpt>> {
+        self.excerpts.get(&index).cloned()
+    }
+
+    pub(super) fn insert(&mut self, index: LogIndex, excerpt: Arc<Excerpt>) {
+        let Entry::Vacant(slot) = self.excerpts.entry(index) else { return };
+        let bytes = slot.insert(excerpt).memory_bytes();
+        self.arrivals.push_back((index, bytes));
+        self.bytes += bytes;
+        while self.bytes > self.bytes_max && self.arrivals.len() > 1 {
+            self.remove_oldest();
+        }
+    }
+
+    /// Removes the oldest up to the first that is needed, so that readers who keep up leave the cache almost empty.
+    pub(super) fn trim(&mut self, is_needed: impl Fn(LogIndex) -> bool) {
+        while self.arrivals.front().is_some_and(|(index, _)| !is_needed(*index)) {
+            self.remove_oldest();
+        }
+    }
+
+    fn remove_oldest(&mut self) {
+        if let Some((index, bytes)) = self.arrivals.pop_front() {
+            self.excerpts.remove(&index);
+            self.bytes -= bytes;
+        }
+    }
+}

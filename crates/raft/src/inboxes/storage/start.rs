@@ -1,0 +1,40 @@
+//! Starting a replica of an inbox group over its stores.
+
+use crate::{
+    config::GroupsConfig,
+    groups::{
+        group::{Group, GroupError},
+        stores::StartRaft,
+    },
+    inboxes::storage::{cache::Cache, messages::MessageStore, state::Inboxes, upkeep},
+};
+use futures_util::future::BoxFuture;
+use rollcall_contracts::PeerLinks;
+use rollcall_types::{GroupId, InboxGroup, NodeId};
+use std::sync::Arc;
+
+/// Memory of a node for decoded messages. Each inbox group of the cluster has an even share.
+const CACHE_BYTES: usize = 64 << 20;
+
+/// The running group, its messages, and its upkeep, which somebody must run until the replica is closed.
+pub(crate) async fn start(
+    group: InboxGroup,
+    me: NodeId,
+    partitions: u16,
+    store: &dyn StartRaft,
+    mesh: &Arc<dyn PeerLinks>,
+    config: &GroupsConfig,
+) -> Result<(Group<Inboxes>, Arc<MessageStore>, BoxFuture<'static, ()>), GroupError> {
+    let id = GroupId::inboxes(group);
+    let archive = store.archive(id).map_err(|reason| GroupError::Storage { group: id, reason })?;
+    let inboxes = Inboxes::default();
+    *inboxes.cache.lock() = Cache::new(CACHE_BYTES / InboxGroup::all(partitions).count().max(1));
+    let group = Group::start(id, me, inboxes, store, mesh, config).await?;
+    let messages = Arc::new(MessageStore::new(Arc::clone(&group.replica), archive));
+    upkeep::release_unneeded(&messages);
+    let (handle, kept, snapshot_every) = (Arc::clone(&group.handle), Arc::clone(&messages), config.snapshot_every);
+    let upkeep = async move {
+        tokio::join!(upkeep::take_snapshots(&handle, &kept, snapshot_every), upkeep::sweep(&handle, &kept));
+    };
+    Ok((group, messages, Box::pin(upkeep)))
+}

@@ -1,0 +1,88 @@
+//! What an inbox group replicates, and the stored form of its entries, outcomes and snapshots.
+
+use crate::{
+    config::INBOX_LIMITS_AT_FIRST,
+    inboxes::storage::{cache::Cache, excerpt::Excerpt},
+    payload::{self, INBOX_FORMAT_VERSION, PayloadError},
+    replica::Replicated,
+};
+use parking_lot::Mutex;
+use rollcall_inbox::{Command, InboxState, StepOutcome};
+use rollcall_types::{ClusterTime, LogIndex, RealTime};
+use std::sync::Arc;
+
+/// The state of one inbox group.
+pub struct Inboxes {
+    /// Sessions, subscriptions, and the places of their messages.
+    pub state: InboxState,
+    /// This replica's own; no part of a snapshot.
+    pub(super) cache: Arc<Mutex<Cache>>,
+    /// Never noted: an inbox group shows no times to people.
+    real_time: RealTime,
+}
+
+impl Default for Inboxes {
+    /// Before the first log entry.
+    fn default() -> Inboxes {
+        Inboxes::of(InboxState::new(INBOX_LIMITS_AT_FIRST))
+    }
+}
+
+impl Inboxes {
+    fn of(state: InboxState) -> Inboxes {
+        Inboxes { state, cache: Arc::default(), real_time: RealTime::default() }
+    }
+
+    /// The bytes of an entry's needed messages; `None` when it has none.
+    pub(super) fn needed_bytes(&self, index: LogIndex) -> Option<u64> {
+        self.state.needed_entries(index, 1).pop().and_then(|(next, bytes)| (next == index).then_some(bytes))
+    }
+}
+
+impl Replicated for Inboxes {
+    type Command = Command;
+    type Outcome = Vec<StepOutcome>;
+
+    fn time(&self) -> ClusterTime {
+        self.state.time()
+    }
+
+    fn real_time(&self) -> &RealTime {
+        &self.real_time
+    }
+
+    fn apply(&mut self, index: LogIndex, command: Command) -> Vec<StepOutcome> {
+        let outcomes = self.state.apply(index, &command);
+        let needed = self.state.needed_of(index);
+        let mut cache = self.cache.lock();
+        cache.trim(|index| self.needed_bytes(index).is_some());
+        if !needed.is_empty() {
+            cache.insert(index, Arc::new(Excerpt::of(&command, &needed)));
+        }
+        outcomes
+    }
+
+    fn copy_for_snapshot(&self) -> Option<Inboxes> {
+        Some(Inboxes::of(self.state.clone()))
+    }
+
+    fn replace(&mut self, restored: Inboxes) {
+        self.state = restored.state;
+    }
+
+    fn encode(&self) -> Result<Vec<u8>, PayloadError> {
+        payload::encode_as(INBOX_FORMAT_VERSION, &self.state)
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Inboxes, PayloadError> {
+        payload::decode_up_to(INBOX_FORMAT_VERSION, bytes).map(Inboxes::of)
+    }
+
+    fn decode_command(bytes: &[u8]) -> Result<Command, PayloadError> {
+        payload::decode_up_to(INBOX_FORMAT_VERSION, bytes)
+    }
+
+    fn encode_outcome(outcome: &Vec<StepOutcome>) -> Result<Vec<u8>, PayloadError> {
+        payload::encode_as(INBOX_FORMAT_VERSION, outcome)
+    }
+}
