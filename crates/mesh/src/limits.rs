@@ -10,6 +10,8 @@ pub const PAYLOAD_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 64 * 1024;
 pub const STREAM_ITEM_BYTES_MAX: usize = PAYLOAD_BYTES_MAX / 2;
 /// A batch is closed once its payloads reach this many bytes.
 pub(crate) const BATCH_BYTES: usize = 256 * 1024;
+/// An answer, or a call of an inbox group, with more bytes than this lets other frames pass.
+pub(crate) const BULK_BYTES: usize = 64 * 1024;
 /// Most frames in one batch.
 pub(crate) const BATCH_FRAMES_MAX: usize = 512;
 /// Payload bytes that may wait for the writer of one link.

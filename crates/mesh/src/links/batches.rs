@@ -1,11 +1,15 @@
 //! The writing side of a link: takes all frames that wait and makes one batch of them, without waiting for more.
+//!
+//! Bulk frames, the messages of inbox groups above all, take turns with the rest: a heartbeat or a claim waits here for one batch of
+//! them, however many came before it.
 
 use crate::{
-    limits::{BATCH_BYTES, BATCH_FRAMES_MAX},
+    limits::{BATCH_BYTES, BATCH_FRAMES_MAX, BULK_BYTES},
     metrics::Metrics,
 };
 use futures_util::Stream;
 use rollcall_proto::{Frame, FrameBatch, PROTOCOL_VERSION, frame, reply};
+use rollcall_types::GroupId;
 use std::{
     pin::Pin,
     sync::{
@@ -27,13 +31,15 @@ pub(crate) struct Batches {
     held: Vec<Frame>,
     /// The tasks that run beside this one have had their turn since the queue was last empty.
     gathered: bool,
+    /// The last batch had a bulk frame.
+    sent_bulk: bool,
     backlog: Backlog,
     metrics: Arc<Metrics>,
 }
 
 impl Batches {
     pub(crate) fn new(queue: mpsc::Receiver<Frame>, backlog: Backlog, metrics: Arc<Metrics>) -> Self {
-        Batches { queue, held: Vec::new(), gathered: false, backlog, metrics }
+        Batches { queue, held: Vec::new(), gathered: false, sent_bulk: false, backlog, metrics }
     }
 
     fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<Option<FrameBatch>> {
@@ -50,6 +56,11 @@ impl Batches {
                 return Poll::Pending;
             }
         }
+        if self.sent_bulk {
+            let room = BATCH_FRAMES_MAX - self.held.len();
+            self.held.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(room));
+            self.held.sort_by_key(is_bulk);
+        }
         let (mut bytes, mut count) = (0, 0);
         for frame in &self.held {
             let size = payload_bytes(frame);
@@ -61,11 +72,20 @@ impl Batches {
         }
         let rest = if count == self.held.len() { Vec::new() } else { self.held.split_off(count) };
         let frames = std::mem::replace(&mut self.held, rest);
+        self.sent_bulk = frames.iter().any(is_bulk);
         self.backlog.fetch_sub(bytes, Ordering::Relaxed);
         self.metrics.batches.increment(1);
         self.metrics.frames.increment(count as u64);
         Poll::Ready(Some(FrameBatch { version: PROTOCOL_VERSION, frames }))
     }
+}
+
+/// Whether others may pass this frame. The calls in a lane of an inbox group all are such, so they keep their order.
+fn is_bulk(frame: &Frame) -> bool {
+    let is_large = payload_bytes(frame) > BULK_BYTES;
+    let Some(frame::Body::Request(request)) = &frame.body else { return is_large };
+    let lane = request.relayed.as_ref().map_or(request.lane, |relayed| relayed.lane);
+    GroupId(request.group).as_inboxes().is_some() && (is_large || lane != 0)
 }
 
 /// Bytes of a frame that count against the bounds.
@@ -143,6 +163,29 @@ mod tests {
         // The first look gives way to others that are about to send.
         let first = batches.next().now_or_never();
         first.or_else(|| batches.next().now_or_never()).flatten().map(|b| b.frames.iter().map(|f| f.call).collect())
+    }
+
+    #[test]
+    fn appends_of_inbox_groups_keep_their_order_and_take_turns_with_other_calls() {
+        let (sender, queue) = mpsc::channel(100);
+        let backlog = Backlog::default();
+        let mut batches = RequestBatches(Batches::new(queue, Arc::clone(&backlog), Arc::new(Metrics::new())));
+        let send = |call, group: GroupId, lane, bytes| {
+            let request = Request { group: group.0, lane, payload: vec![0; bytes].into(), ..Request::default() };
+            backlog.fetch_add(bytes, Ordering::Relaxed);
+            sender.try_send(Frame { call, body: Some(frame::Body::Request(request)) }).unwrap();
+        };
+        let inboxes = GroupId::inboxes(rollcall_types::InboxGroup(0));
+        for (call, bytes) in [(1, BATCH_BYTES), (2, BATCH_BYTES), (3, 1)] {
+            send(call, inboxes, 7, bytes);
+        }
+        assert_eq!(next(&mut batches), Some(vec![1]));
+        send(4, GroupId::CLUSTER, 1, 10);
+        send(5, inboxes, 0, 10);
+        assert_eq!(next(&mut batches), Some(vec![4, 5]));
+        send(6, GroupId::CLUSTER, 1, 10);
+        assert_eq!(next(&mut batches), Some(vec![2]), "nor do they starve");
+        assert_eq!(next(&mut batches), Some(vec![6, 3]));
     }
 
     #[test]
