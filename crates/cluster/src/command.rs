@@ -4,7 +4,7 @@
 use crate::{
     DeviceCertificate, DirectoryId, FoundingPlan, LivenessChange, Managed, NodeAddresses, Policy, RestoreStep, User,
 };
-use rollcall_types::{ClusterTime, Incarnation, NodeId, NodeName, PartitionId};
+use rollcall_types::{ClusterTime, InboxGroup, Incarnation, NodeId, NodeName, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -126,6 +126,19 @@ pub enum ClusterChange {
         /// Milliseconds.
         ahead_ms: i64,
     },
+    /// Founds the inbox groups, each with the replicas of its partition as its first voters. The first one counts. Since format
+    /// version 6, as the next.
+    FoundInboxes {
+        /// The members that the proposer asked whether they are ready for it. Nothing is founded where there are others.
+        asked: BTreeSet<NodeId>,
+    },
+    /// As [`Self::ConfirmPlacement`], of an inbox group.
+    ConfirmInboxes {
+        /// The group.
+        group: InboxGroup,
+        /// Its voters.
+        replicas: Vec<NodeId>,
+    },
 }
 
 impl ClusterChange {
@@ -133,6 +146,7 @@ impl ClusterChange {
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
+            ClusterChange::FoundInboxes { .. } | ClusterChange::ConfirmInboxes { .. } => 6,
             ClusterChange::RealTime { .. } => 5,
             ClusterChange::Liveness(_) => 4,
             ClusterChange::Restore(_) => 3,
@@ -288,6 +302,10 @@ impl fmt::Display for ClusterChange {
             ClusterChange::Leave { node } => write!(f, "node {node} is to leave"),
             ClusterChange::ConfirmPlacement { partition, replicas } => {
                 write!(f, "partition {partition} is held by {replicas:?}")
+            }
+            ClusterChange::FoundInboxes { .. } => f.write_str("found the inbox groups"),
+            ClusterChange::ConfirmInboxes { group, replicas } => {
+                write!(f, "inbox group {group} is held by {replicas:?}")
             }
             ClusterChange::RegisterCertificate { id, .. } => write!(f, "register certificate {id}"),
             ClusterChange::Restore(step) => match &**step {

@@ -14,6 +14,7 @@ mod access;
 mod clock;
 mod command;
 pub mod formation;
+mod inbox_groups;
 mod introduction;
 pub mod invariants;
 mod lease;
@@ -39,6 +40,7 @@ pub use access::{AccessState, BLOCK_RULES_MAX, TOKENS_MAX};
 pub use clock::ClusterClock;
 pub use command::{ClusterChange, ClusterCommand, Founding, FoundingError, FoundingMember};
 pub use formation::{Formation, FormedCluster, FoundingPlan, Hello, KnownMember, SeedAnswer};
+pub use inbox_groups::InboxGroups;
 pub use introduction::{Introduction, Objection};
 pub use lease::{
     CLOCK_GRANULARITY_MS, CLOCK_RATE_ERROR_PER_MILLE, LEASE_MS_MAX, LEASE_MS_MIN, LeaseTable, LeaseTerms,

@@ -68,20 +68,9 @@ impl ClusterState {
             let former = self.moving.entry(partition).or_default();
             former.extend(before);
             former.retain(|node| !distinct.contains(node));
-        }
-        Ok(ClusterOutcome::Done)
-    }
-
-    /// The group says which replicas it has. Believed only of the present placement: a report of an earlier one is late.
-    pub(crate) fn confirm(
-        &mut self,
-        partition: PartitionId,
-        replicas: &[NodeId],
-    ) -> Result<ClusterOutcome, ClusterRefusal> {
-        let reported: BTreeSet<NodeId> = replicas.iter().copied().collect();
-        let wanted: BTreeSet<NodeId> = self.replicas_of(partition).iter().copied().collect();
-        if reported != wanted || self.moving.remove(&partition).is_none() {
-            return Ok(ClusterOutcome::Unchanged);
+            if let Some(inboxes) = &mut self.inbox_groups {
+                inboxes.arrived.remove(&partition);
+            }
         }
         Ok(ClusterOutcome::Done)
     }

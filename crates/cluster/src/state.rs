@@ -3,10 +3,10 @@
 //! and users is checked by whoever proposes them.
 
 use crate::{
-    AccessState, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, FormedCluster, Founding, KnownMember,
-    Liveness, Member, Policy, Restore, User,
+    AccessState, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, FormedCluster, Founding, InboxGroups,
+    KnownMember, Liveness, Member, Policy, Restore, User,
 };
-use rollcall_types::{ClusterTime, Incarnation, LogIndex, NodeId, Owner, PartitionId, RealTime};
+use rollcall_types::{ClusterTime, GroupId, Incarnation, LogIndex, NodeId, Owner, PartitionId, RealTime};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +66,9 @@ pub struct ClusterState {
     /// Stored behind that, where there is something in it.
     #[serde(skip)]
     pub(crate) real_time: RealTime,
+    /// Stored behind that, once they are founded.
+    #[serde(skip)]
+    pub(crate) inbox_groups: Option<InboxGroups>,
 }
 
 /// The door: commands.
@@ -101,7 +104,11 @@ impl ClusterState {
             ClusterChange::AddMember { name, directory, addresses } => self.add(name, directory, addresses),
             ClusterChange::RemoveMember { node } => self.remove(node),
             ClusterChange::Leave { node } => self.leave(node),
-            ClusterChange::ConfirmPlacement { partition, replicas } => self.confirm(partition, &replicas),
+            ClusterChange::ConfirmPlacement { partition, replicas } => {
+                Ok(self.confirm(GroupId::partition(partition), &replicas))
+            }
+            ClusterChange::FoundInboxes { asked } => Ok(self.found_inboxes(&asked)),
+            ClusterChange::ConfirmInboxes { group, replicas } => Ok(self.confirm(GroupId::inboxes(group), &replicas)),
             ClusterChange::Manage(managed) => self.manage(*managed),
             ClusterChange::RegisterCertificate { id, certificate } => {
                 self.not_restoring()?;
@@ -255,6 +262,7 @@ impl ClusterState {
     #[must_use]
     pub fn format_version_in_use(&self) -> u8 {
         match (self.real_time.is_unused(), self.liveness.is_unused()) {
+            _ if self.inbox_groups.is_some() => 6,
             (false, _) => 5,
             (true, false) => 4,
             (true, true) => 0,
@@ -340,13 +348,13 @@ impl ClusterState {
         self.placement.get(&partition).map_or(&[], Vec::as_slice)
     }
 
-    /// Partitions whose group has not followed their placement yet, with the former replicas that may still vote.
+    /// Partitions whose group or inbox group has not followed their placement yet, with the former replicas that may still vote.
     #[must_use]
     pub fn moving(&self) -> &BTreeMap<PartitionId, BTreeSet<NodeId>> {
         &self.moving
     }
 
-    /// Whether the node has to keep a replica of the partition: it is to hold one, or its group may still count it.
+    /// Whether the node has to keep a replica of the partition: it is to hold one, or its group or inbox group may still count it.
     #[must_use]
     pub fn keeps_replica(&self, partition: PartitionId, node: NodeId) -> bool {
         self.replicas_of(partition).contains(&node)

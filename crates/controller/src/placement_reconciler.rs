@@ -5,8 +5,8 @@
 //! left. Which move is next is decided by the pure planner.
 
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterState, planner, rebalance::Layout};
-use rollcall_raft::{GroupHandle, Hosted, Replication};
-use rollcall_types::{NodeId, PartitionId};
+use rollcall_raft::{GroupHandle, Replication};
+use rollcall_types::NodeId;
 use std::{
     collections::BTreeSet,
     sync::{
@@ -25,6 +25,10 @@ const CHANGE_WITHIN: Duration = Duration::from_secs(3);
 const MOVES_AT_ONCE: usize = 2;
 /// A learner that lacks at most so many entries may vote: it has what the snapshot held, and is fed as entries come.
 const LAG_MAX: u64 = 1_000;
+/// The same of an inbox group, whose entries are large.
+const INBOX_LAG_MAX: u64 = 64;
+/// Who is to lead an inbox group may lack so many entries: while messages flow, some are always on their way.
+const INBOX_SUCCESSOR_LAG_MAX: u64 = 4;
 
 /// Walks on behalf of whatever this node leads.
 pub(crate) struct PlacementReconciler {
@@ -37,14 +41,18 @@ impl PlacementReconciler {
         PlacementReconciler { replication, warned_of: AtomicUsize::new(0) }
     }
 
-    /// Runs until stopped.
+    /// Runs until stopped. Inbox groups are walked apart, so that no partition waits for one.
     pub(crate) async fn run(&self, stop: &CancellationToken) {
+        tokio::join!(self.repeat(|| self.step(), stop), self.repeat(|| self.inbox_step(), stop));
+    }
+
+    async fn repeat<F: Future<Output = ()>>(&self, step: impl Fn() -> F, stop: &CancellationToken) {
         let mut changed = self.replication.groups().cluster().replica().watch();
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = self.step() => {}
+                () = step() => {}
             }
             tokio::select! {
                 biased;
@@ -57,8 +65,8 @@ impl PlacementReconciler {
 
     async fn step(&self) {
         let groups = self.replication.groups();
-        for (partition, hosted) in groups.hosted().iter().filter(|(_, hosted)| hosted.handle().is_leader()) {
-            self.partition(*partition, hosted).await;
+        for hosted in groups.hosted().values() {
+            self.placed_group(hosted.handle()).await;
         }
         if groups.cluster().handle().is_leader() {
             self.cluster_group().await;
@@ -66,17 +74,23 @@ impl PlacementReconciler {
         }
     }
 
-    /// One partition that is led here.
-    async fn partition(&self, partition: PartitionId, hosted: &Hosted) {
-        let (replicas, moving, preferred) = {
+    async fn inbox_step(&self) {
+        for hosted in self.replication.groups().hosted_inboxes().values() {
+            self.placed_group(hosted.handle()).await;
+        }
+    }
+
+    /// The group of a partition or an inbox group, if it is led here.
+    async fn placed_group(&self, handle: &GroupHandle) {
+        let Some(partition) = handle.id().placed_with().filter(|_| handle.is_leader()) else { return };
+        let (replicas, unconfirmed, preferred) = {
             let applied = self.replication.groups().cluster().replica().read();
             let replicas = applied.state.replicas_of(partition).to_vec();
             let preferred = leader_of(&applied.state, &replicas);
-            (replicas, applied.state.moving().contains_key(&partition), preferred)
+            (replicas, applied.state.awaits_confirmation(handle.id()), preferred)
         };
         let Some(preferred) = preferred else { return };
         let target: BTreeSet<NodeId> = replicas.into_iter().collect();
-        let handle = hosted.handle();
         if !self.to_voters(handle, &target, false).await {
             return;
         }
@@ -84,10 +98,14 @@ impl PlacementReconciler {
         if !extra.is_empty() {
             return await_change(handle, "let learners go", handle.remove_learners(&extra)).await;
         }
-        if moving && handle.configuration_is_committed() {
-            let change = ClusterChange::ConfirmPlacement { partition, replicas: target.into_iter().collect() };
+        if unconfirmed && handle.configuration_is_committed() {
+            let replicas = target.into_iter().collect();
+            let change = match handle.id().as_inboxes() {
+                Some(group) => ClusterChange::ConfirmInboxes { group, replicas },
+                None => ClusterChange::ConfirmPlacement { partition, replicas },
+            };
             if let Err(error) = self.replication.cluster().change(&change, CHANGE_WITHIN).await {
-                tracing::info!(%partition, %error, "the placement is reached, but not confirmed yet");
+                tracing::info!(group = %handle.id(), %error, "the placement is reached, but not confirmed yet");
             }
         }
         // A node that stops has just given its groups away.
@@ -100,7 +118,8 @@ impl PlacementReconciler {
     async fn hand_over(&self, handle: &GroupHandle, to: NodeId) -> bool {
         let groups = self.replication.groups();
         let votes = handle.voter_sets().iter().all(|set| set.contains(&to));
-        to != groups.me() && votes && groups.mesh().is_reached(to) && handle.transfer_leadership(to, 0).await
+        let lag_max = if handle.id().as_inboxes().is_some() { INBOX_SUCCESSOR_LAG_MAX } else { 0 };
+        to != groups.me() && votes && groups.mesh().is_reached(to) && handle.transfer_leadership(to, lag_max).await
     }
 
     /// Takes one step towards these voters. True when they are reached.
@@ -117,7 +136,8 @@ impl PlacementReconciler {
             await_change(handle, "add a learner", handle.add_learner(*node)).await;
         }
         let votes = |node: &NodeId| present.iter().flatten().any(|voter| voter == node);
-        let caught_up = |node: &NodeId| votes(node) || handle.lag_of(*node).is_some_and(|lag| lag <= LAG_MAX);
+        let lag_max = if handle.id().as_inboxes().is_some() { INBOX_LAG_MAX } else { LAG_MAX };
+        let caught_up = |node: &NodeId| votes(node) || handle.lag_of(*node).is_some_and(|lag| lag <= lag_max);
         let me = groups.me();
         let reached = target.iter().filter(|node| **node == me || groups.mesh().is_reached(**node)).count();
         // A configuration left half-way is ended in any case; a new one is begun only if it can commit.

@@ -1331,6 +1331,9 @@ pub struct ConfirmTermReply {
     /// One for each group known.
     #[prost(message, repeated, tag = "1")]
     pub saved: ::prost::alloc::vec::Vec<TermOf>,
+    /// The newest format version that the node reads and is willing to write; absent in releases before 6.
+    #[prost(uint32, tag = "2")]
+    pub writes: u32,
 }
 /// Several clients at once.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -3,6 +3,7 @@
 use rollcall_inbox::InboxLimits;
 use rollcall_presence::{FEED_AGE_MS_MAX_DEFAULT, FEED_ENTRIES_MAX_DEFAULT, PartitionLimits};
 use rollcall_retained::RetainedLimits;
+use rollcall_types::GroupId;
 use std::time::Duration;
 
 /// How the groups of this node run.
@@ -33,6 +34,14 @@ pub struct GroupsConfig {
     pub format_version_max: u8,
     /// Nobody is served or asked about before a backup is restored.
     pub await_restore: bool,
+}
+
+impl GroupsConfig {
+    /// The heartbeat of a group. What an idle group costs goes by it, so inbox groups have nearly the slowest that openraft
+    /// allows. Their elections come no later for it: a follower waits for the lease and a timeout, more than three such beats.
+    pub(crate) fn heartbeat_of(&self, group: GroupId) -> Duration {
+        if group.as_inboxes().is_some() { self.heartbeat.max(self.election_min * 5 / 6) } else { self.heartbeat }
+    }
 }
 
 impl Default for GroupsConfig {
@@ -84,6 +93,8 @@ pub(crate) const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// A follower has this long to take entries and sync them. openraft would give it one heartbeat's time, which a busy
 /// disk or a large entry needs at times; what is given up is sent again, and makes it later still.
 pub(crate) const APPEND_WITHIN: Duration = Duration::from_secs(2);
+/// What each whole MiB of an append adds to that: one message may be larger than all else in an entry.
+pub(crate) const APPEND_WITHIN_PER_MIB: Duration = Duration::from_millis(500);
 /// Pauses between failed appends, in openraft's notation: always the same. Its default grows to a second, for which a node that
 /// is back would get heartbeats and no entries, and its queries would wait.
 pub(crate) const REPLICATION_BACKOFF: &str = "200ms 200ms 200ms";

@@ -40,7 +40,7 @@ pub use config::{FEED_AT_FIRST, GroupsConfig};
 pub use feeds::Feeds;
 pub use feeds::follower::{FeedRead, FeedSink, read_feed};
 pub use groups::group::{Group, GroupError, GroupHandle};
-pub use groups::hosted::Hosted;
+pub use groups::hosted::{Hosted, HostedInboxes};
 pub use groups::stores::{AnyStores, Archive, SavedTerm, Stores};
 pub use groups::{Groups, Topology};
 pub use inboxes::storage::{messages::MessageStore, state::Inboxes};

@@ -10,7 +10,10 @@ use crate::{
         Feeds,
         follower::{self, FeedSink},
     },
-    groups::{Groups, Topology, group::GroupError, hosting::Hosting, housekeeping, leadership, stores::AnyStores},
+    groups::{
+        Groups, Topology, group::GroupError, hosting::Hosting, housekeeping, inbox_hosting, leadership,
+        stores::AnyStores,
+    },
     metrics::Metrics,
     payload::{self, COMMAND_FORMAT_VERSION},
     reads::{
@@ -24,7 +27,7 @@ use crate::{
     },
     retained::{client::RetainedClient, queue::retained_reply},
     wire,
-    writes::{cluster_client::ClusterClient, operations, presence_client::PresenceClient},
+    writes::{cluster_client::ClusterClient, inbox_founding, operations, presence_client::PresenceClient},
 };
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -79,7 +82,9 @@ impl Replication {
             let stop = CancellationToken::new();
             let (check, run) = TermCheck::new(Arc::clone(&groups));
             tasks.spawn(until(stop.clone(), run));
-            let points = Arc::new(ReadPoints::new(Arc::clone(&groups), check));
+            let (inbox_check, run) = TermCheck::new(Arc::clone(&groups));
+            tasks.spawn(until(stop.clone(), run));
+            let points = Arc::new(ReadPoints::new(Arc::clone(&groups), check, inbox_check));
             let reader = Arc::new(Reader::new(
                 Arc::clone(&groups),
                 Arc::clone(&points),
@@ -94,9 +99,12 @@ impl Replication {
                 hosting.open(partition).await?;
             }
             tasks.spawn(Arc::clone(&hosting).follow(stop.clone()));
+            tasks.spawn(inbox_hosting::follow(Arc::clone(&groups), store, stop.clone()));
+            tasks.spawn(until(stop.clone(), inbox_hosting::report(Arc::clone(&groups))));
             let presence = Arc::new(PresenceClient::new(Arc::clone(&groups), Arc::clone(&reader)));
             let retained = Arc::new(RetainedClient::new(Arc::clone(&groups), Arc::clone(&reader)));
             let cluster = Arc::new(ClusterClient::new(Arc::clone(&groups)));
+            tasks.spawn(until(stop.clone(), inbox_founding::run(Arc::clone(&groups), Arc::clone(&cluster))));
             let states = StateReads::new(Arc::clone(&groups), Arc::clone(&points), Arc::clone(&reader));
             let restore = RestoreClient::new(Arc::clone(&groups));
             let questions = Arc::new(Queries::new(Arc::clone(&groups), Arc::clone(&reader), stop.clone()));
@@ -307,6 +315,15 @@ impl Replication {
         self.groups.handle(GroupId(group)).ok_or_else(|| format!("group {group} has no replica here"))
     }
 
+    /// Founds the inbox groups now, if all members are ready for them. Otherwise the cluster group's leader does, once they are.
+    pub fn found_inboxes(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Err(why) = inbox_founding::found(&self.groups, &self.cluster).await {
+                tracing::info!(%why, "persistent sessions are not replicated yet");
+            }
+        })
+    }
+
     /// Hands over what this node leads, and waits a bounded time for others to lead.
     pub fn hand_leadership_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(leadership::resign(&self.groups))
@@ -320,6 +337,7 @@ impl Replication {
             self.stop.cancel();
             self.tasks.close();
             self.tasks.wait().await;
+            inbox_hosting::close_all(&self.groups).await;
             self.hosting.close_all().await;
             self.groups.shutdown().await;
         })

@@ -2,10 +2,11 @@
 
 use crate::error::ServeError;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, Founding, planner};
-use rollcall_raft::{Replication, Topology};
+use rollcall_raft::{GroupHandle, Replication, Topology};
 use rollcall_types::{GroupId, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -33,7 +34,7 @@ pub async fn found<E: From<ServeError>>(
     let founder = is_founder(founding, me);
     let groups = replication.groups();
     let initialize = async |mine_only: bool| {
-        for handle in groups.handles() {
+        for handle in first_groups(replication) {
             let replicas = replicas_of(topology, handle.id());
             let first = match handle.id().as_partition() {
                 None => topology.cluster_voters.first().copied(),
@@ -72,7 +73,14 @@ pub async fn found<E: From<ServeError>>(
         let mut watch = groups.cluster().replica().watch();
         let _ = tokio::time::timeout(FOUNDED_EVERY, watch.changed()).await;
     }
+    // Before this node serves, so that the first session of a new cluster has an inbox.
+    replication.found_inboxes().await;
     Ok(())
+}
+
+/// The groups here that are made by the founders of the cluster. Inbox groups have first voters of their own.
+fn first_groups(replication: &Replication) -> Vec<Arc<GroupHandle>> {
+    replication.groups().handles().into_iter().filter(|handle| handle.id().as_inboxes().is_none()).collect()
 }
 
 /// Whether the cluster is formed and every group that this node votes in has been made.
@@ -80,7 +88,7 @@ async fn is_founded(me: NodeId, founder: bool, topology: &Topology, replication:
     if replication.groups().cluster().replica().read().state.facts().is_none() {
         return false;
     }
-    for handle in replication.groups().handles() {
+    for handle in first_groups(replication) {
         if founder && replicas_of(topology, handle.id()).contains(&me) && !handle.is_initialized().await {
             return false;
         }

@@ -14,8 +14,8 @@ use rollcall_cluster::{DirectoryId, LeaseTerms, NodeAddresses, Process};
 use rollcall_contracts::{LeaseGate as _, OfCapacities, OfRates, PeerCall, PeerHandler, QuotaShare};
 use rollcall_controller::{LeaseManager, NodeLeaseGate, stay_informed};
 use rollcall_proto::{HeartbeatRequest, Kind};
-use rollcall_raft::{FeedSink, Replication};
-use rollcall_types::NodeId;
+use rollcall_raft::{FeedSink, Groups, Replication};
+use rollcall_types::{GroupId, NodeId};
 use std::{
     sync::{
         Arc,
@@ -123,10 +123,15 @@ impl Member {
     /// Why it is not ready; empty when it is.
     #[must_use]
     pub fn not_ready(&self) -> Vec<String> {
-        let mut not_ready = Vec::new();
-        for handle in self.replication.groups().handles() {
+        let groups = self.replication.groups();
+        let needed = needed_inbox_groups(groups);
+        let unopened = needed.iter().filter(|group| groups.handle(**group).is_none());
+        let mut not_ready: Vec<String> = unopened.map(|group| format!("{group}: its replica is not open")).collect();
+        for handle in groups.handles() {
             if let Some(failure) = handle.failure() {
                 not_ready.push(format!("{}: {failure}", handle.id()));
+            } else if handle.id().as_inboxes().is_some() && !needed.contains(&handle.id()) {
+                continue;
             } else if handle.leader().is_none() {
                 not_ready.push(format!("{}: no leader is known", handle.id()));
             } else {
@@ -172,6 +177,18 @@ impl PeerHandler for Member {
     async fn install_snapshot(&self, _from: NodeId, group: u32, head: Bytes, data: Bytes) -> Result<Bytes, String> {
         self.replication.answer_snapshot(group, &head, data).await
     }
+}
+
+/// The inbox groups that count on this node. A replica that is being copied here, or away, does not make it unready: that takes
+/// as long as there are messages, and its clients are served by the others meanwhile.
+fn needed_inbox_groups(groups: &Groups) -> Vec<GroupId> {
+    let state = &groups.cluster().replica().read().state;
+    let needed = groups.inbox_groups().filter(|group| {
+        let id = GroupId::inboxes(*group);
+        let is_settled = state.hosts(id, groups.me()) && state.former_replicas(id).is_none();
+        is_settled || groups.answering_inbox_replica(*group).is_some()
+    });
+    needed.map(GroupId::inboxes).collect()
 }
 
 /// What subscribers get without a publish: retained messages, events of sessions, and now and then the values under `$SYS`.

@@ -72,6 +72,15 @@ pub(crate) fn has_departed(replication: &Replication) -> bool {
     replication.groups().cluster().replica().read().state.has_departed(replication.groups().me())
 }
 
+/// Waits until this node knows of inbox groups that were founded before the incarnation began.
+pub(crate) async fn inbox_groups_known(replication: &Replication, owner: Owner) {
+    let is_founded = |state: &ClusterState| state.inbox_groups().is_some();
+    wait_for(replication, |state| is_founded(state) || state.last_incarnation(owner.node) >= owner.incarnation).await;
+    if is_founded(&replication.groups().cluster().replica().read().state) {
+        replication.groups().until_inboxes_founded().await;
+    }
+}
+
 /// Waits until the incarnation is over.
 pub(crate) async fn retired(replication: &Replication, owner: Owner) {
     wait_for(replication, |state| !state.is_alive(owner)).await;

@@ -269,6 +269,7 @@ impl<'a> Serving<'a> {
         tokio::pin!(lease);
         let ready = async {
             let _ = first.wait_for(|held| *held).await;
+            standing::inbox_groups_known(&self.member.replication, owner).await;
             self.others.routes_known(owner.incarnation).await;
             self.member.events.began().await;
         };

@@ -99,6 +99,12 @@ impl GroupId {
         (number < InboxGroup::COUNT_MAX).then_some(InboxGroup(number))
     }
 
+    /// The partition whose nodes hold this group's replicas; `None` for the cluster group.
+    #[must_use]
+    pub fn placed_with(self) -> Option<PartitionId> {
+        self.as_partition().or_else(|| self.as_inboxes().map(InboxGroup::placed_with))
+    }
+
     /// The partition of this group; `None` for any other.
     #[must_use]
     pub fn as_partition(self) -> Option<PartitionId> {

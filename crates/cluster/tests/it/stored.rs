@@ -153,6 +153,8 @@ fn every_change_of_format_1_is_read_and_written_as_ever() {
         | ClusterChange::RegisterCertificate { .. }
         | ClusterChange::Restore(_)
         | ClusterChange::Liveness(_)
+        | ClusterChange::FoundInboxes { .. }
+        | ClusterChange::ConfirmInboxes { .. }
         | ClusterChange::RealTime { .. } => "change: of a later format",
     });
 }

@@ -323,7 +323,7 @@ fn read_points_of_version_1_are_as_ever() {
     hold("read-point-reply", &[("a point, another leader, none", ReadPointReply { answers })]);
     let terms = || vec![TermOf { group: 300, term: 12 }, TermOf { group: 0, term: 1 }];
     hold("confirm-term-request", &[("do these terms hold?", ConfirmTermRequest { asks: terms() })]);
-    hold("confirm-term-reply", &[("the saved terms", ConfirmTermReply { saved: terms() })]);
+    hold("confirm-term-reply", &[("the saved terms", ConfirmTermReply { saved: terms(), writes: 0 })]);
 }
 
 #[test]

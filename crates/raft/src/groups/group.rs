@@ -23,6 +23,7 @@ use rollcall_types::{BootTime, GroupId, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 /// What is the same for every group, whatever its state.
@@ -34,6 +35,8 @@ pub struct GroupHandle {
     pub(crate) outbound: Arc<Outbound>,
     pub(crate) violations: Violations,
     pub(crate) uncommitted: Mutex<Uncommitted>,
+    /// A voter whose last acknowledgement is older than this answers late.
+    late_after: Duration,
 }
 
 /// The last entry that was seen in the log before it was committed, and when.
@@ -86,6 +89,9 @@ impl<S: Replicated> Group<S> {
         config: &GroupsConfig,
     ) -> Result<Self, GroupError> {
         let replica = Arc::new(Replica::new(state));
+        let heartbeat = config.heartbeat_of(id);
+        let late_after = READ_TRY + heartbeat.saturating_sub(config.heartbeat);
+        let config = &GroupsConfig { heartbeat, ..config.clone() };
         let outbound = Arc::new(Outbound::default());
         let network = Network { mesh: Arc::clone(mesh), me, group: id, outbound: Arc::clone(&outbound) };
         let (raft, log) = store
@@ -93,7 +99,7 @@ impl<S: Replicated> Group<S> {
             .await
             .map_err(|reason| GroupError::Storage { group: id, reason })?;
         let (violations, uncommitted) = (Violations::new(id), Mutex::default());
-        let handle = Arc::new(GroupHandle { id, me, raft, log, outbound, violations, uncommitted });
+        let handle = Arc::new(GroupHandle { id, me, raft, log, outbound, violations, uncommitted, late_after });
         Ok(Group { handle, replica })
     }
 
@@ -291,18 +297,18 @@ impl GroupHandle {
             let metrics = self.raft.data_metrics();
             let metrics = metrics.borrow_watched();
             let sent = metrics.heartbeat.as_ref().and_then(|acknowledged| *acknowledged.get(&to.0)?);
-            sent.is_some_and(|sent| sent.elapsed() <= READ_TRY)
+            sent.is_some_and(|sent| sent.elapsed() <= self.late_after)
         };
         answers
             && self.lag_of(to).is_some_and(|lag| lag <= lag_max)
             && self.raft.trigger().transfer_leader(to.0).await.is_ok()
     }
 
-    /// Whether a quorum has acknowledged something that this leader sent within the time of one try of a read.
+    /// Whether a quorum has acknowledged something that this leader sent lately.
     pub(crate) fn is_acknowledged_by_quorum(&self) -> bool {
         let metrics = self.raft.data_metrics();
         let sent = metrics.borrow_watched().last_quorum_acked;
-        sent.is_some_and(|sent| sent.elapsed() <= READ_TRY)
+        sent.is_some_and(|sent| sent.elapsed() <= self.late_after)
     }
 
     /// How many committed entries are not applied here, as far as the leader has reported; `None` while it has reported nothing,
@@ -340,7 +346,7 @@ impl GroupHandle {
 }
 
 fn raft_config(config: &GroupsConfig) -> Result<openraft::Config, GroupError> {
-    let ms = |d: std::time::Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
+    let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
     let snapshot_every = config.snapshot_every;
     // A process that is to die at a snapshot must come to one soon.
     #[cfg(feature = "mutants")]

@@ -104,7 +104,7 @@ impl Hosting {
             if topology != *present {
                 self.groups.set_topology(topology);
             }
-            state.placement().keys().copied().filter(|p| state.keeps_replica(*p, me)).collect()
+            state.placement().keys().copied().filter(|p| state.hosts(GroupId::partition(*p), me)).collect()
         };
         let mut settled = true;
         for partition in &keep {

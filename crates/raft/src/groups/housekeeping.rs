@@ -22,13 +22,13 @@ use std::{ops::Bound, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 /// Reports where a group stands here.
-struct Gauges {
+pub(super) struct Gauges {
     leader: metrics::Gauge,
     applied: metrics::Gauge,
 }
 
 impl Gauges {
-    fn new(group: GroupId) -> Self {
+    pub(super) fn new(group: GroupId) -> Self {
         let label = group.to_string();
         Gauges {
             leader: metrics::gauge!(RAFT_LEADER, "group" => label.clone()),
@@ -36,7 +36,7 @@ impl Gauges {
         }
     }
 
-    fn set(&self, leads: bool, applied: u64) {
+    pub(super) fn set(&self, leads: bool, applied: u64) {
         self.leader.set(if leads { 1.0 } else { 0.0 });
         #[allow(clippy::cast_precision_loss)]
         self.applied.set(applied as f64);

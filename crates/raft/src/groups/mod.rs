@@ -4,6 +4,7 @@ pub(crate) mod group;
 pub(crate) mod hosted;
 pub(crate) mod hosting;
 pub(crate) mod housekeeping;
+pub(crate) mod inbox_hosting;
 pub(crate) mod leadership;
 pub(crate) mod network;
 pub(crate) mod quorum;
@@ -15,16 +16,17 @@ use crate::{
     config::GroupsConfig,
     groups::{
         group::{Group, GroupError, GroupHandle},
-        hosted::Hosted,
+        hosted::{Hosted, HostedInboxes},
         stores::StartRaft,
     },
-    payload::FORMAT_VERSION_READ_BY_ALL,
+    payload::{CLUSTER_FORMAT_VERSION, FORMAT_VERSION_READ_BY_ALL, INBOX_FORMAT_VERSION},
     reads::{heard_endings::HeardEndings, live_nodes::Living},
+    replica::Position,
 };
 use arc_swap::ArcSwap;
 use rollcall_cluster::ClusterState;
 use rollcall_contracts::{ConnectionEnding, PeerLinks, StatusError};
-use rollcall_types::{ClientId, GroupId, NodeId, NodeName, PartitionId, partition_of};
+use rollcall_types::{ClientId, GroupId, InboxGroup, NodeId, NodeName, PartitionId, partition_of};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -32,6 +34,7 @@ use std::{
         atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering},
     },
 };
+use tokio::sync::watch;
 
 /// Where the replicas are. The first replica of a partition is the one that should lead it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,8 +57,11 @@ pub struct Groups {
     config: GroupsConfig,
     cluster: Group<ClusterState>,
     hosted: ArcSwap<BTreeMap<PartitionId, Arc<Hosted>>>,
+    inboxes: ArcSwap<BTreeMap<InboxGroup, Arc<HostedInboxes>>>,
+    /// Of the cluster state; here, so that no message waits for a look at it.
+    inboxes_founded: AtomicBool,
     topology: ArcSwap<Topology>,
-    hints: Vec<AtomicU64>,
+    hints: BTreeMap<GroupId, AtomicU64>,
     turn: AtomicUsize,
     /// The newest format version of changes that all members are known to read.
     read_by_all: AtomicU8,
@@ -82,7 +88,10 @@ impl Groups {
         config: GroupsConfig,
     ) -> Result<Arc<Self>, GroupError> {
         let cluster = Group::start(GroupId::CLUSTER, me, ClusterState::default(), store, &mesh, &config).await?;
-        let hints = (0..topology.partitions).map(|_| AtomicU64::new(0)).collect();
+        let partitions = (0..topology.partitions).map(PartitionId).map(GroupId::partition);
+        let placed = partitions.chain(InboxGroup::all(topology.partitions).map(GroupId::inboxes));
+        let hints = placed.map(|group| (group, AtomicU64::new(0))).collect();
+        let inboxes_founded = AtomicBool::new(cluster.replica.read().state.inbox_groups().is_some());
         Ok(Arc::new(Groups {
             me,
             connections,
@@ -90,6 +99,8 @@ impl Groups {
             config,
             cluster,
             hosted: ArcSwap::default(),
+            inboxes: ArcSwap::default(),
+            inboxes_founded,
             topology: ArcSwap::from_pointee(topology),
             hints,
             turn: AtomicUsize::new(0),
@@ -123,9 +134,15 @@ impl Groups {
     #[must_use]
     pub fn writes(&self, version: u8) -> bool {
         // Right after a start no member has reported its version yet, but the log shows it.
-        version <= self.config.format_version_max
+        version <= self.format_version_max()
             && (version <= self.read_by_all.load(Ordering::Relaxed)
                 || version <= self.cluster.replica.read().state.format_version_in_use())
+    }
+
+    /// The newest format version that this node is willing to write. Once inbox groups are founded, there is no way back to keep.
+    pub(crate) fn format_version_max(&self) -> u8 {
+        let configured = self.config.format_version_max.min(CLUSTER_FORMAT_VERSION);
+        if self.inboxes_founded() { configured.max(INBOX_FORMAT_VERSION) } else { configured }
     }
 
     /// The last entry of each log that the node is known to have had, of the groups that are led here.
@@ -186,8 +203,13 @@ impl Groups {
     /// stay. One that still learns, or is on its way out, would only make the question wait.
     #[must_use]
     pub fn answering_replica_of(&self, partition: PartitionId) -> Option<Arc<Hosted>> {
-        let stays = self.topology.load().placement.get(&partition).is_some_and(|r| r.contains(&self.me));
-        self.replica_of(partition).filter(|hosted| stays && hosted.handle().votes())
+        self.replica_of(partition).filter(|hosted| self.answers_from(hosted.handle()))
+    }
+
+    fn answers_from(&self, handle: &GroupHandle) -> bool {
+        let topology = self.topology.load();
+        let replicas = handle.id.placed_with().and_then(|partition| topology.placement.get(&partition));
+        replicas.is_some_and(|replicas| replicas.contains(&self.me)) && handle.votes()
     }
 
     /// Notes that a partition has a replica here from now on.
@@ -241,33 +263,45 @@ impl Groups {
     /// The handle of a group with a replica here.
     #[must_use]
     pub fn handle(&self, group: GroupId) -> Option<Arc<GroupHandle>> {
-        match group.as_partition() {
-            None => Some(Arc::clone(&self.cluster.handle)),
-            Some(partition) => self.replica_of(partition).map(|hosted| Arc::clone(hosted.handle())),
+        match (group.as_partition(), group.as_inboxes()) {
+            (Some(partition), _) => self.replica_of(partition).map(|hosted| Arc::clone(hosted.handle())),
+            (_, Some(inboxes)) => self.inbox_replica(inboxes).map(|hosted| Arc::clone(hosted.handle())),
+            _ => (group == GroupId::CLUSTER).then(|| Arc::clone(&self.cluster.handle)),
+        }
+    }
+
+    /// Sees how far the replica of a group has come here.
+    #[must_use]
+    pub fn watch(&self, group: GroupId) -> Option<watch::Receiver<Position>> {
+        match (group.as_partition(), group.as_inboxes()) {
+            (Some(partition), _) => self.replica_of(partition).map(|hosted| hosted.replica().watch()),
+            (_, Some(inboxes)) => self.inbox_replica(inboxes).map(|hosted| hosted.replica().watch()),
+            _ => (group == GroupId::CLUSTER).then(|| self.cluster.replica.watch()),
         }
     }
 
     /// Every group with a replica here, the cluster group first.
     #[must_use]
     pub fn handles(&self) -> Vec<Arc<GroupHandle>> {
-        let hosted = self.hosted.load();
+        let (hosted, inboxes) = (self.hosted.load(), self.inboxes.load());
         let partitions = hosted.values().map(|hosted| Arc::clone(hosted.handle()));
-        std::iter::once(Arc::clone(&self.cluster.handle)).chain(partitions).collect()
+        let inboxes = inboxes.values().map(|hosted| Arc::clone(hosted.handle()));
+        std::iter::once(Arc::clone(&self.cluster.handle)).chain(partitions).chain(inboxes).collect()
     }
 
     /// Whom to ask first about a group: its leader by this node's belief, else one replica after the other. `None`
     /// while a replica here knows no leader.
     #[must_use]
     pub fn whom_to_ask(&self, group: GroupId) -> Option<NodeId> {
-        let Some(partition) = group.as_partition() else {
+        let Some(partition) = group.placed_with() else {
             // Fed by nobody yet, or no more: any other member knows who leads.
             let others = || self.topology.load().names.keys().copied().filter(|node| *node != self.me).collect();
             return self.cluster.handle.leader().or_else(|| self.one_of(others()));
         };
-        if let Some(hosted) = self.answering_replica_of(partition) {
-            return hosted.handle().leader();
+        if let Some(handle) = self.handle(group).filter(|handle| self.answers_from(handle)) {
+            return handle.leader();
         }
-        let hint = self.hints.get(usize::from(partition.0))?.load(Ordering::Relaxed);
+        let hint = self.hints.get(&group)?.load(Ordering::Relaxed);
         if hint != 0 {
             return Some(NodeId(hint));
         }
@@ -284,11 +318,9 @@ impl Groups {
         nodes.get(turn % nodes.len().max(1)).copied()
     }
 
-    /// Notes who leads a partition that is not answered from a replica here; `None` to forget it.
+    /// Notes who leads a group that is not answered from a replica here; `None` to forget it.
     pub fn note_leader(&self, group: GroupId, leader: Option<NodeId>) {
-        if let Some(partition) = group.as_partition()
-            && let Some(hint) = self.hints.get(usize::from(partition.0))
-        {
+        if let Some(hint) = self.hints.get(&group) {
             hint.store(leader.map_or(0, |l| l.0), Ordering::Relaxed);
         }
     }
@@ -296,5 +328,59 @@ impl Groups {
     /// Stops the cluster group's Raft instance.
     pub(crate) async fn shutdown(&self) {
         self.cluster.handle.shutdown().await;
+    }
+}
+
+/// Inbox groups.
+impl Groups {
+    /// Whether the cluster has inbox groups, as far as is known here. Once true, it stays so.
+    #[must_use]
+    pub fn inboxes_founded(&self) -> bool {
+        self.inboxes_founded.load(Ordering::SeqCst)
+    }
+
+    /// Waits until [`Self::inboxes_founded`].
+    pub async fn until_inboxes_founded(&self) {
+        let mut watch = self.cluster.replica.watch();
+        while self.cluster.replica.read().state.inbox_groups().is_none() {
+            // The sender lives as long as `self`.
+            let _ = watch.changed().await;
+        }
+        self.inboxes_founded.store(true, Ordering::SeqCst);
+    }
+
+    /// All inbox groups of the cluster; none until they are founded.
+    pub fn inbox_groups(&self) -> impl Iterator<Item = InboxGroup> + use<> {
+        InboxGroup::all(if self.inboxes_founded() { self.topology.load().partitions } else { 0 })
+    }
+
+    /// The inbox groups that have a replica here, as they are now.
+    #[must_use]
+    pub fn hosted_inboxes(&self) -> Arc<BTreeMap<InboxGroup, Arc<HostedInboxes>>> {
+        self.inboxes.load_full()
+    }
+
+    /// The replica of an inbox group here, whether or not it takes part in answering.
+    #[must_use]
+    pub fn inbox_replica(&self, group: InboxGroup) -> Option<Arc<HostedInboxes>> {
+        self.inboxes.load().get(&group).cloned()
+    }
+
+    /// As [`Self::answering_replica_of`], of an inbox group.
+    #[must_use]
+    pub fn answering_inbox_replica(&self, group: InboxGroup) -> Option<Arc<HostedInboxes>> {
+        self.inbox_replica(group).filter(|hosted| self.answers_from(hosted.handle()))
+    }
+
+    /// Puts a replica into use, or takes it out.
+    fn set_inbox_replica(&self, group: InboxGroup, hosted: Option<&Arc<HostedInboxes>>) {
+        self.inboxes.rcu(|present| {
+            let mut next = BTreeMap::clone(present);
+            match hosted {
+                Some(hosted) => next.insert(group, Arc::clone(hosted)),
+                None => next.remove(&group),
+            };
+            next
+        });
     }
 }

@@ -4,7 +4,7 @@
 //! leaves: read points rest on it (`read_point`).
 
 use crate::{
-    config::{APPEND_WITHIN, LINK_AWAITED, LINK_LOOK_EVERY, SNAPSHOT_RETRY_PAUSE},
+    config::{APPEND_WITHIN, APPEND_WITHIN_PER_MIB, LINK_AWAITED, LINK_LOOK_EVERY, SNAPSHOT_RETRY_PAUSE},
     payload,
 };
 use bytes::Bytes;
@@ -119,6 +119,7 @@ impl PeerClient {
         ttl: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
         let bytes = payload::encode(request).map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
+        let ttl = ttl + APPEND_WITHIN_PER_MIB * u32::try_from(bytes.len() >> 20).unwrap_or(u32::MAX);
         let answer = self
             .mesh
             .call(self.target, kind as u32, self.group.0, lane, Bytes::from(bytes), ttl)

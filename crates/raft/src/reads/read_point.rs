@@ -52,11 +52,13 @@ pub enum PointAnswer {
 pub struct ReadPoints {
     groups: Arc<Groups>,
     check: TermCheck,
+    /// Rounds of their own, so that no presence query waits for the voters of an inbox group.
+    inbox_check: TermCheck,
 }
 
 impl ReadPoints {
-    pub(crate) fn new(groups: Arc<Groups>, check: TermCheck) -> Self {
-        ReadPoints { groups, check }
+    pub(crate) fn new(groups: Arc<Groups>, check: TermCheck, inbox_check: TermCheck) -> Self {
+        ReadPoints { groups, check, inbox_check }
     }
 
     /// Answers all, in order. The quorum is asked after this call has begun, never before.
@@ -87,7 +89,8 @@ impl ReadPoints {
         let mutant =
             if ask.group == GroupId::CLUSTER { Mutant::HeartbeatsWithoutQuorum } else { Mutant::PointsWithoutQuorum };
         let is_confirmed = is_quorum(&voters, &confirmed) || mutant.is_on();
-        if !is_confirmed && !self.check.confirm(ask.group, term, voters, confirmed, until).await {
+        let check = if ask.group.as_inboxes().is_some() { &self.inbox_check } else { &self.check };
+        if !is_confirmed && !check.confirm(ask.group, term, voters, confirmed, until).await {
             return PointAnswer::Unavailable;
         }
         // Until an entry of its own term is applied, a leader does not know how far earlier terms had committed.
@@ -98,10 +101,7 @@ impl ReadPoints {
     }
 
     async fn applied_in_term(&self, group: GroupId, term: u64, until: Instant) -> Option<Position> {
-        let mut watch = match group.as_partition() {
-            None => self.groups.cluster().replica.watch(),
-            Some(partition) => self.groups.replica_of(partition)?.replica().watch(),
-        };
+        let mut watch = self.groups.watch(group)?;
         let now = *watch.borrow_and_update();
         if now.term == term {
             return Some(now);

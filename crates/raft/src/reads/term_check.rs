@@ -153,5 +153,5 @@ pub(crate) fn saved_terms(groups: &Groups, request: &ConfirmTermRequest) -> Conf
             Some(TermOf { group: ask.group, term: handle.log.saved_term() })
         })
         .collect();
-    ConfirmTermReply { saved }
+    ConfirmTermReply { saved, writes: groups.format_version_max().into() }
 }

@@ -11,7 +11,7 @@ use crate::{
     config::REAL_TIME_OFF_MS_MAX,
     payload::{
         self, ACCESS_FORMAT_VERSION, BACKUP_FORMAT_VERSION, CLUSTER_FORMAT_VERSION, FORMAT_VERSION,
-        LIVENESS_FORMAT_VERSION, PayloadError, REAL_TIME_FORMAT_VERSION,
+        INBOX_FORMAT_VERSION, LIVENESS_FORMAT_VERSION, PayloadError, REAL_TIME_FORMAT_VERSION,
     },
     replica::read_guard::Reading,
 };
@@ -280,6 +280,10 @@ impl Replicated for rollcall_cluster::ClusterState {
         rollcall_cluster::ClusterState::apply(self, index, command)
     }
     fn encode(&self) -> Result<Vec<u8>, PayloadError> {
+        if let Some(inboxes) = self.inbox_groups() {
+            let whole = (self, self.access(), self.restore(), self.liveness(), self.real_time(), inboxes);
+            return payload::encode_as(INBOX_FORMAT_VERSION, &whole);
+        }
         if !self.real_time().is_unused() {
             let whole = (self, self.access(), self.restore(), self.liveness(), self.real_time());
             return payload::encode_as(REAL_TIME_FORMAT_VERSION, &whole);
@@ -298,9 +302,10 @@ impl Replicated for rollcall_cluster::ClusterState {
         match payload::version(bytes, CLUSTER_FORMAT_VERSION)? {
             (FORMAT_VERSION, body) => payload::decode_body(body),
             (REAL_TIME_FORMAT_VERSION.., body) => {
-                let (state, access, restore, liveness, real) = payload::decode_body::<(Self, _, _, _, _)>(body)?;
+                let ((state, access, restore, liveness, real), inboxes) =
+                    payload::decode_body_with_tail::<(Self, _, _, _, _), _>(body)?;
                 let state = state.with_access(access).with_restore(restore);
-                Ok(state.with_liveness(liveness).with_real_time(real))
+                Ok(state.with_liveness(liveness).with_real_time(real).with_inbox_groups(inboxes))
             }
             (LIVENESS_FORMAT_VERSION, body) => {
                 let (state, access, restore, liveness) = payload::decode_body::<(Self, _, _, _)>(body)?;

@@ -63,7 +63,7 @@ impl ClusterClient {
     /// Whether changes of this format version may be proposed: all who serve read them, and no way back is to be kept open.
     #[must_use]
     pub fn writes(&self, version: u8) -> bool {
-        version <= self.groups.config().format_version_max && self.is_read_by_all(version) == Some(true)
+        version <= self.groups.format_version_max() && self.is_read_by_all(version) == Some(true)
     }
 
     /// The newest format version of changes that all who serve read, as far as they have reported to this node while it led.
@@ -134,7 +134,7 @@ impl ClusterClient {
                 _ => Tried::Unavailable,
             };
         }
-        if change.format_version() > self.groups.config().format_version_max {
+        if change.format_version() > self.groups.format_version_max() {
             return Tried::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers));
         }
         match self.is_read_by_all(change.format_version()) {

@@ -1,0 +1,143 @@
+//! Which inbox groups have a replica on this node, and how their logs begin.
+//!
+//! As `hosting`, in a task of its own: opening a replica replays its log, and no partition is to wait for that.
+
+use crate::{
+    config::{HOSTING_RETRY, READ_TRY, RETRY_PAUSE},
+    groups::{
+        Groups,
+        group::{GroupError, GroupHandle},
+        hosted::HostedInboxes,
+        housekeeping::Gauges,
+        quorum::is_quorum,
+        stores::StartRaft,
+    },
+    inboxes::storage::start::start,
+    reads::term_check,
+};
+use futures_util::future::join_all;
+use rollcall_types::{GroupId, InboxGroup, NodeId};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// How long each first voter leaves the beginning of the log to the one before it.
+const INITIALIZE_AFTER: Duration = Duration::from_secs(1);
+
+/// Follows the cluster state until stopped. Somebody must own it.
+pub(crate) async fn follow(groups: Arc<Groups>, store: Arc<dyn StartRaft>, stop: CancellationToken) {
+    let mut watch = groups.cluster().replica.watch();
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => return,
+        () = groups.until_inboxes_founded() => {}
+    }
+    loop {
+        watch.borrow_and_update();
+        let failed =
+            join_all(groups.inbox_groups().map(|group| settle(&groups, &*store, group))).await.contains(&false);
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            _ = watch.changed() => {}
+            () = tokio::time::sleep(HOSTING_RETRY), if failed => {}
+        }
+    }
+}
+
+/// Reports where the groups stand here, and notes what waits in their logs. Never ends.
+pub(crate) async fn report(groups: Arc<Groups>) {
+    groups.until_inboxes_founded().await;
+    let mut gauges = BTreeMap::new();
+    loop {
+        let hosted = groups.hosted_inboxes();
+        for (group, hosted) in hosted.iter() {
+            let (gauges, applied) = gauges.entry(*group).or_insert_with(|| (Gauges::new(hosted.handle().id), 0));
+            *applied = hosted.replica().position().index;
+            gauges.set(hosted.handle().is_leader(), *applied);
+            hosted.handle().commits();
+        }
+        let closed = gauges.iter().filter(|(group, _)| !hosted.contains_key(group));
+        closed.for_each(|(_, (gauges, applied))| gauges.set(false, *applied));
+        drop(hosted);
+        tokio::time::sleep(READ_TRY).await;
+    }
+}
+
+/// Closes all.
+pub(crate) async fn close_all(groups: &Groups) {
+    join_all(groups.inbox_groups().map(|group| close(groups, group))).await;
+}
+
+/// Opens or closes a replica, as the cluster state says now. `false` when that is left to do.
+async fn settle(groups: &Arc<Groups>, store: &dyn StartRaft, group: InboxGroup) -> bool {
+    let id = GroupId::inboxes(group);
+    let is_wanted = groups.cluster().replica.read().state.hosts(id, groups.me());
+    let is_open = groups.inbox_replica(group).is_some();
+    if is_open && !is_wanted {
+        tracing::info!(group = %id, "the group is held elsewhere now; its replica here is closed");
+        close(groups, group).await;
+    }
+    if is_wanted
+        && !is_open
+        && let Err(error) = open(groups, store, group).await
+    {
+        tracing::error!(group = %id, %error, "a replica placed here cannot be opened");
+        return false;
+    }
+    true
+}
+
+async fn open(groups: &Arc<Groups>, store: &dyn StartRaft, id: InboxGroup) -> Result<(), GroupError> {
+    let partitions = groups.topology().partitions;
+    let (group, messages, upkeep) = start(id, groups.me(), partitions, store, groups.mesh(), groups.config()).await?;
+    let hosted = Arc::new(HostedInboxes { group, messages, tasks: TaskTracker::new(), stop: CancellationToken::new() });
+    groups.set_inbox_replica(id, Some(&hosted));
+    let initialize = initialize(Arc::clone(groups), id, Arc::clone(hosted.handle()));
+    hosted.tasks.spawn(hosted.stop.clone().run_until_cancelled_owned(upkeep));
+    hosted.tasks.spawn(hosted.stop.clone().run_until_cancelled_owned(initialize));
+    Ok(())
+}
+
+async fn close(groups: &Groups, group: InboxGroup) {
+    if let Some(hosted) = groups.inbox_replica(group) {
+        groups.set_inbox_replica(group, None);
+        hosted.close().await;
+    }
+}
+
+/// Begins the group's log, if this node is one of its first voters and nobody else does.
+///
+/// No second history can come of it. All first voters write the same first entry, and whoever writes it late needs the vote of
+/// one that has more. A node that lost its disk comes back under a new id, which is no first voter's.
+async fn initialize(groups: Arc<Groups>, group: InboxGroup, handle: Arc<GroupHandle>) {
+    let first_voters = || groups.cluster().replica.read().state.first_voters(group).to_vec();
+    let Some((rank, _)) = (0u32..).zip(first_voters()).find(|(_, node)| *node == groups.me()) else { return };
+    tokio::time::sleep(INITIALIZE_AFTER * rank).await;
+    let mut pause = RETRY_PAUSE;
+    loop {
+        let voters = BTreeSet::from_iter(first_voters());
+        if voters.is_empty() || handle.is_initialized().await {
+            return;
+        }
+        if is_open_at_quorum(&groups, handle.id, &voters).await
+            && let Err(error) = handle.initialize(&voters).await
+        {
+            tracing::warn!(group = %handle.id, %error, "the group is not made yet");
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause + RETRY_PAUSE).min(HOSTING_RETRY);
+    }
+}
+
+/// An election that begins before the voters have opened their replicas is lost, and the next waits for a timeout.
+async fn is_open_at_quorum(groups: &Groups, group: GroupId, voters: &BTreeSet<NodeId>) -> bool {
+    let terms = BTreeMap::from([(group, 0)]);
+    let others = voters.iter().filter(|node| **node != groups.me());
+    let replies = join_all(others.map(|node| term_check::ask(groups, *node, &terms))).await;
+    let open = replies.into_iter().filter_map(|(node, reply)| (!reply?.saved.is_empty()).then_some(node));
+    is_quorum(std::slice::from_ref(voters), &open.chain([groups.me()]).collect())
+}
