@@ -112,6 +112,20 @@ fn how_far_a_restore_is_comes_with_the_snapshot_of_the_cluster_group() {
     assert_eq!(ClusterState::encode_outcome(&outcome).unwrap()[0], 3);
 }
 
+#[test]
+fn inbox_groups_come_with_the_snapshot_of_the_cluster_group_in_format_6() {
+    let mut state = ClusterState::default();
+    let changes =
+        [ClusterChange::Form(Box::new(founding())), ClusterChange::FoundInboxes { asked: [NodeId(1)].into() }];
+    for (index, change) in (1..).zip(changes) {
+        Replicated::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
+    }
+    let snapshot = Replicated::encode(&state).unwrap();
+    let stored = stored_in(6, "cluster-inboxes", &[("the state with inbox groups", snapshot.clone())]);
+    assert_eq!((hex(&snapshot), snapshot[0]), (hex(&stored[0]), 6), "it is written in another way");
+    assert_eq!(<ClusterState as Replicated>::decode(&stored[0]).unwrap(), state);
+}
+
 fn block_rule() -> BlockRule {
     BlockRule {
         name: "b".to_owned(),

@@ -63,7 +63,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.group }} has no leader"
-          description: Clients of that partition can neither connect nor be asked for. Most of its copies are down, or cannot reach each other.
+          description: Clients of a partition can neither connect nor be asked for; of an inbox group, persistent sessions and their publishers wait. Most of its copies are down, or cannot reach each other.
       - alert: RollcallLeaseLost
         expr: |
           increase(rollcall_leases_lost_total[10m]) > 0

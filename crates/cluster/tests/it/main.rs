@@ -7,6 +7,7 @@ mod clock;
 mod encoding;
 mod exhaustive;
 mod formation;
+mod inbox_groups;
 mod leases;
 mod liveness;
 mod notation;

@@ -1,7 +1,7 @@
 //! What a seed decides before anything happens: how large the world is, how bad its network, which faults it meets. Each
 //! seed switches kinds of faults off, so that some runs meet one kind alone and others many at once.
 
-use crate::world::{Setting, chance::Chance, network::Weather, node::PPM};
+use crate::world::{Setting, WITHOUT_INBOXES, chance::Chance, network::Weather, node::PPM};
 use rollcall_raft::GroupsConfig;
 use rollcall_types::ClientId;
 
@@ -91,6 +91,8 @@ pub struct Plan {
     pub snapshot_every: u64,
     /// Offline records are forgotten after this.
     pub offline_record_keep_ms: Ms,
+    /// Whether the cluster has inbox groups.
+    pub inboxes: bool,
 }
 
 /// Two clocks may differ by ten in a thousand; each is within half of that of ideal time.
@@ -143,6 +145,7 @@ impl Plan {
             snapshot_every: chance.between(20, 400),
             offline_record_keep_ms: chance.between(500, 60_000),
             changed_lease_ms: chance.per_mille(400).then(|| chance.one_of(&[1000, 2500, 4000, 6000])),
+            inboxes: seed % 3 == 2,
         }
     }
 
@@ -157,7 +160,9 @@ impl Plan {
     pub(crate) fn setting(&self) -> Setting {
         let Plan { seed, nodes, partitions, replicas, snapshot_every, lease_ms, .. } = *self;
         let Plan { feed_entries_max, offline_record_keep_ms, .. } = *self;
-        let groups = GroupsConfig { feed_entries_max, offline_record_keep_ms, ..GroupsConfig::default() };
+        let format_version_max = if self.inboxes { u8::MAX } else { WITHOUT_INBOXES };
+        let groups =
+            GroupsConfig { feed_entries_max, offline_record_keep_ms, format_version_max, ..GroupsConfig::default() };
         Setting { seed, nodes, partitions, holders: nodes, replicas, snapshot_every, lease_ms, groups }
     }
 }

@@ -54,6 +54,8 @@ impl Judge {
 
     fn happened(&mut self, world: &World, event: Event) -> Verdict {
         match event {
+            // Inbox groups are judged by what their subscribers get.
+            Event::Committed(group, _) if group.as_inboxes().is_some() => {}
             Event::Committed(group, entry) => self.committed(world, group, &entry)?,
             Event::Connack { socket, connection: served } => {
                 let client_id = served.client_id().clone();

@@ -26,7 +26,7 @@ use crate::{
     },
 };
 use rollcall_cluster::{DirectoryId, Founding, FoundingMember, NodeAddresses, planner};
-use rollcall_raft::{GroupsConfig, Hosted, Replication};
+use rollcall_raft::{GroupsConfig, Hosted, Replication, payload::INBOX_FORMAT_VERSION};
 use rollcall_storage::simulation;
 use rollcall_types::{GroupId, NodeId, NodeName, Owner, PartitionId};
 use std::{
@@ -41,6 +41,8 @@ use std::{
 
 /// Longest time for anything that must come true, in simulated milliseconds.
 pub const WITHIN: u64 = 60_000;
+/// The newest format of nodes that found no inbox groups. Their worlds run faster.
+pub(crate) const WITHOUT_INBOXES: u8 = INBOX_FORMAT_VERSION - 1;
 
 /// What a world is made of.
 #[derive(Clone, Debug)]
@@ -75,7 +77,7 @@ impl Setting {
             replicas: 3,
             snapshot_every: 20_000,
             lease_ms: 5000,
-            groups: GroupsConfig::default(),
+            groups: GroupsConfig { format_version_max: WITHOUT_INBOXES, ..GroupsConfig::default() },
         }
     }
 }

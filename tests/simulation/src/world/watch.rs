@@ -43,13 +43,7 @@ impl Watch {
                         self.found.push(format!("{group} has two leaders in term {term}: {leader} and {}", node.id));
                     }
                 }
-                let position = match group.as_partition() {
-                    None => groups.cluster().replica().position(),
-                    Some(partition) => match groups.replica_of(partition) {
-                        Some(hosted) => hosted.replica().position(),
-                        None => continue,
-                    },
-                };
+                let Some(position) = groups.watch(group).map(|watch| *watch.borrow()) else { continue };
                 let (term, first) = *self.terms.entry((group, position.index)).or_insert((position.term, node.id));
                 if term != position.term {
                     self.found.push(format!(

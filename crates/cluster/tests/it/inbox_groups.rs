@@ -1,0 +1,98 @@
+//! Inbox groups are founded once and move with their partitions; and format version 6 is read and written alike for ever.
+
+use crate::{access::Cluster, notation::directory};
+use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, NodeAddresses};
+use rollcall_test_stored_bytes::hold_in;
+use rollcall_types::{GroupId, InboxGroup, NodeId, NodeName, PartitionId};
+
+const PARTITION: PartitionId = PartitionId(0);
+const INBOXES: InboxGroup = InboxGroup(0);
+const OLD: NodeId = NodeId(1);
+const NEW: NodeId = NodeId(2);
+
+fn two_members() -> Cluster {
+    let mut cluster = Cluster::new();
+    let (name, addresses) = (NodeName("n2".to_owned()), NodeAddresses::default());
+    cluster.apply(ClusterChange::AddMember { name, directory: directory(2), addresses });
+    cluster
+}
+
+fn found() -> ClusterChange {
+    ClusterChange::FoundInboxes { asked: [OLD, NEW].into() }
+}
+
+fn place(replicas: &[NodeId]) -> ClusterChange {
+    ClusterChange::SetPlacement { partition: PARTITION, replicas: replicas.to_vec() }
+}
+
+fn confirm(group: GroupId, replicas: &[NodeId]) -> ClusterChange {
+    let replicas = replicas.to_vec();
+    match group.as_inboxes() {
+        Some(group) => ClusterChange::ConfirmInboxes { group, replicas },
+        None => ClusterChange::ConfirmPlacement { partition: PARTITION, replicas },
+    }
+}
+
+fn both() -> [GroupId; 2] {
+    [GroupId::partition(PARTITION), GroupId::inboxes(INBOXES)]
+}
+
+#[test]
+fn nothing_is_founded_unless_every_member_was_asked() {
+    let mut cluster = two_members();
+    assert_eq!(cluster.apply(ClusterChange::FoundInboxes { asked: [OLD].into() }), ClusterOutcome::Unchanged);
+    assert!(!cluster.state.hosts(GroupId::inboxes(INBOXES), OLD));
+    assert_eq!(cluster.apply(found()), ClusterOutcome::Done);
+    assert!(cluster.state.hosts(GroupId::inboxes(INBOXES), OLD));
+    assert_eq!(cluster.state.format_version_in_use(), 6);
+}
+
+#[test]
+fn only_first_voters_may_begin_a_log_and_nobody_once_there_is_one() {
+    let mut cluster = two_members();
+    cluster.apply(found());
+    cluster.apply(place(&[NEW]));
+    assert_eq!(cluster.apply(found()), ClusterOutcome::Unchanged);
+    assert_eq!(cluster.state.first_voters(INBOXES), [OLD]);
+    cluster.apply(confirm(GroupId::inboxes(INBOXES), &[NEW]));
+    assert_eq!(cluster.state.first_voters(INBOXES), []);
+}
+
+#[test]
+fn a_move_ends_when_both_groups_have_arrived_in_either_order() {
+    let [partition, inboxes] = both();
+    for (first, second) in [(partition, inboxes), (inboxes, partition)] {
+        let mut cluster = two_members();
+        for change in [found(), confirm(inboxes, &[OLD]), place(&[NEW]), confirm(first, &[NEW])] {
+            assert_eq!(cluster.apply(change), ClusterOutcome::Done);
+        }
+        assert_eq!(cluster.apply(confirm(first, &[NEW])), ClusterOutcome::Unchanged, "a repeat");
+        assert_eq!(cluster.apply(confirm(second, &[OLD])), ClusterOutcome::Unchanged, "a late report");
+        assert!(!cluster.state.hosts(first, OLD) && cluster.state.hosts(second, OLD));
+        let held = ClusterOutcome::Refused(ClusterRefusal::HoldsReplicas { partitions: 1 });
+        assert_eq!(cluster.apply(ClusterChange::RemoveMember { node: OLD }), held);
+        cluster.apply(confirm(second, &[NEW]));
+        assert_eq!(cluster.apply(ClusterChange::RemoveMember { node: OLD }), ClusterOutcome::Done);
+    }
+}
+
+#[test]
+fn a_group_that_had_arrived_must_follow_another_placement_too() {
+    let [partition, inboxes] = both();
+    let mut cluster = two_members();
+    for change in [place(&[NEW]), found(), confirm(inboxes, &[NEW]), place(&[OLD]), confirm(partition, &[OLD])] {
+        assert_eq!(cluster.apply(change), ClusterOutcome::Done);
+    }
+    assert!(cluster.state.awaits_confirmation(inboxes) && cluster.state.hosts(inboxes, NEW));
+}
+
+#[test]
+fn what_format_6_says_of_inbox_groups_is_read_and_written_as_ever() {
+    let [partition, inboxes] = both();
+    hold_in(6, "inbox-changes", &[("they are founded", found()), ("one has arrived", confirm(inboxes, &[NEW]))]);
+    let mut cluster = two_members();
+    for change in [found(), place(&[NEW]), confirm(partition, &[NEW])] {
+        cluster.apply(change);
+    }
+    hold_in(6, "inbox-groups", &[("in the middle of a move", cluster.state.inbox_groups().unwrap().clone())]);
+}
