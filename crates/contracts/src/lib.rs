@@ -52,7 +52,7 @@ pub use messages::publish::{
     DeliveryTarget, FanOut, NodeDelivery, OwnerLinks, PartTaken, PeerPublisher, PendingAcks, Queueing, Unserved,
 };
 pub use messages::retained_store::{RetainError, RetainedPage, RetainedPlace, RetainedReadError, RetainedStore};
-pub use messages::routes::{Announced, RouteBoard};
+pub use messages::routes::{Announced, InboxRouteProgress, InboxRouteSink, RouteBoard};
 pub use messages::session_links::SessionLinks;
 pub use presence::feeds::{FeedBatch, FeedError, FeedsKnown, PresenceFeeds};
 pub use presence::queries::{ClientsPage, ClientsQuestion, KnownClient, ListedClient, PresenceAnswer, PresenceQueries};

@@ -12,7 +12,10 @@ use crate::{
 use bytes::Bytes;
 use futures_util::future::{Either, join_all};
 use parking_lot::{Mutex, RwLock};
-use rollcall_contracts::{Announced, FanOut, NodeDelivery, PeerPublisher, PendingAcks, Queueing, RouteBoard, Unserved};
+use rollcall_contracts::{
+    Announced, FanOut, InboxRouteProgress, InboxRouteSink, NodeDelivery, PeerPublisher, PendingAcks, Queueing,
+    RouteBoard, Unserved,
+};
 use rollcall_mesh::{Mesh, NotQueued, OutgoingStreams, Sent, StreamOpening, Taken};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
 use rollcall_routing::Strategy;
@@ -31,10 +34,14 @@ use tokio_util::sync::CancellationToken;
 /// How often the other nodes compare what they know of this node's routes.
 pub const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
+/// Most routes of an inbox group that are set while publishers wait.
+const ROUTES_PER_LOCK: usize = 128;
+
 /// Forwards this node's publishes to the nodes that want them, and announces its routes to them.
 pub struct Forwarder {
     streams: OutgoingStreams,
     routes: Arc<Routes>,
+    inboxes: Arc<dyn InboxRouteProgress>,
     begun: watch::Sender<Incarnation>,
     me: NodeId,
 }
@@ -78,6 +85,14 @@ impl Routes {
     }
 }
 
+impl InboxRouteSink for Routes {
+    fn set_inbox_routes(&self, group: InboxGroup, routes: &[rollcall_inbox::Route]) {
+        for routes in routes.chunks(ROUTES_PER_LOCK) {
+            self.remote.write().set_of_inboxes(group, routes);
+        }
+    }
+}
+
 impl StreamOpening for Routes {
     fn opening(&self, to: NodeId) -> Vec<Bytes> {
         self.own.lock().whole(to)
@@ -86,13 +101,19 @@ impl StreamOpening for Routes {
 
 impl Forwarder {
     /// Members of shared groups are chosen by this strategy.
-    pub fn new(me: NodeId, mesh: Arc<Mesh>, strategy: Strategy) -> Self {
+    pub fn new(me: NodeId, mesh: Arc<Mesh>, strategy: Strategy, inboxes: Arc<dyn InboxRouteProgress>) -> Self {
         let routes = Arc::new(Routes::new(strategy));
         routes.remote.write().identify(me);
-        Forwarder { streams: OutgoingStreams::new(mesh, routes.clone()), routes, begun: watch::Sender::default(), me }
+        Forwarder {
+            streams: OutgoingStreams::new(mesh, routes.clone()),
+            routes,
+            inboxes,
+            begun: watch::Sender::default(),
+            me,
+        }
     }
 
-    /// The routes, for handling peers' announcements.
+    /// The routes, for handling peers' announcements and following the inbox groups.
     pub fn routes(&self) -> Arc<Routes> {
         self.routes.clone()
     }
@@ -154,7 +175,7 @@ impl Forwarder {
     /// Adds a subscription without announcing it, to simulate a fault.
     #[cfg(test)]
     pub(crate) fn route_added_unheard(&self, filter: &str) {
-        assert!(self.routes.own.lock().add(filter).is_some());
+        assert!(self.routes.own.lock().add(filter, false).is_some());
     }
 
     /// Ends all streams; what waits is lost.
@@ -178,7 +199,7 @@ impl Forwarder {
         (mut peers, mut sent): (Vec<(NodeId, NodeDelivery)>, Vec<Option<Sent>>),
     ) -> PendingAcks {
         if self.has_news(view) {
-            let wanting = self.routes.remote.read().wanting(&message.topic);
+            let wanting = self.routes.remote.read().wanting(&message.topic, message.qos);
             for node in wanting {
                 if !peers.iter().any(|(peer, part)| *peer == node && part.plain) {
                     let part = NodeDelivery { id, ..NodeDelivery::plain() };
@@ -207,18 +228,18 @@ impl Forwarder {
 }
 
 impl RouteBoard for Forwarder {
-    fn route_added(&self, filter: &str, _: bool) {
-        self.announce_change(|own| own.add(filter));
+    fn route_added(&self, filter: &str, qos_0_only: bool) {
+        self.announce_change(|own| own.add(filter, qos_0_only));
     }
 
-    fn route_removed(&self, filter: &str, _: bool) {
-        self.announce_change(|own| own.remove(filter));
+    fn route_removed(&self, filter: &str, qos_0_only: bool) {
+        self.announce_change(|own| own.remove(filter, qos_0_only));
     }
 
-    fn members(&self, group: &str, count: u32, away: bool, _: u32) {
+    fn members(&self, group: &str, count: u32, away: bool, qos_0_only: u32) {
         self.announce_change(|own| {
-            self.routes.remote.write().set_own(group, count, away);
-            own.set_members(group, count, away)
+            self.routes.remote.write().set_own(group, count, away, qos_0_only);
+            own.set_members(group, count, away, qos_0_only)
         });
     }
 
@@ -226,8 +247,8 @@ impl RouteBoard for Forwarder {
         self.routes.own.lock().following(prefix, after, most)
     }
 
-    fn inbox_routes_known(&self, _: InboxGroup, _: LogIndex) -> Announced {
-        Box::pin(std::future::ready(false))
+    fn inbox_routes_known(&self, group: InboxGroup, index: LogIndex) -> Announced {
+        self.inboxes.known(group, index)
     }
 
     fn announce(&self) -> Option<Announced> {
@@ -255,10 +276,10 @@ impl RouteBoard for Forwarder {
 }
 
 impl PeerPublisher for Forwarder {
-    fn spread(&self, topic: &str, _: QoS, client_hash: u64) -> FanOut {
+    fn spread(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
         // Looked at first: what comes between is looked at again.
         let view = Some(self.routes.view());
-        FanOut { view, ..self.routes.remote.read().spread(topic, client_hash) }
+        FanOut { view, ..self.routes.remote.read().spread(topic, qos, client_hash) }
     }
 
     fn spread_about(&self, topic: &str, about: &ClientId) -> FanOut {
@@ -270,12 +291,12 @@ impl PeerPublisher for Forwarder {
         self.routes.remote.read().choose_again(unserved)
     }
 
-    fn has_connected_member(&self, _: &str) -> bool {
-        false
+    fn has_connected_member(&self, shared: &str) -> bool {
+        self.routes.remote.read().has_connected_member(shared)
     }
 
     fn inbox_routes_pending(&self) -> Option<Announced> {
-        None
+        self.inboxes.pending()
     }
 
     fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>) {

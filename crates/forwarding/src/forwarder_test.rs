@@ -7,11 +7,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rollcall_contracts::{
-    DeliveryTarget, FanOut, NodeDelivery, PartTaken, PeerCall, PeerHandler, PeerPublisher as _, PendingAcks,
-    RouteBoard as _, Unserved,
+    Announced, DeliveryTarget, FanOut, InboxRouteProgress, NodeDelivery, PartTaken, PeerCall, PeerHandler,
+    PeerPublisher as _, PendingAcks, RouteBoard as _, Unserved,
 };
 use rollcall_mesh::{HelloSource, IncomingStreams, Mesh, MeshConfig};
-use rollcall_types::{Home, Incarnation, Message, MessageProperties, NodeId, NodeName, QoS};
+use rollcall_types::{Home, InboxGroup, Incarnation, LogIndex, Message, MessageProperties, NodeId, NodeName, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::TcpListener,
@@ -26,6 +26,18 @@ struct NoHello;
 impl HelloSource for NoHello {
     fn hello(&self) -> Vec<u8> {
         Vec::new()
+    }
+}
+
+struct NoInboxes;
+
+impl InboxRouteProgress for NoInboxes {
+    fn pending(&self) -> Option<Announced> {
+        None
+    }
+
+    fn known(&self, _: InboxGroup, _: LogIndex) -> Announced {
+        Box::pin(std::future::ready(false))
     }
 }
 
@@ -78,7 +90,12 @@ impl Node {
         let answers = Arc::new(Answers::default());
         let mesh = Arc::new(Mesh::start(config, answers.clone(), Arc::new(NoHello)).unwrap());
         mesh.identify(NodeId(id), "c1".to_owned());
-        let forwarder = Arc::new(Forwarder::new(NodeId(id), mesh.clone(), rollcall_routing::Strategy::default()));
+        let forwarder = Arc::new(Forwarder::new(
+            NodeId(id),
+            mesh.clone(),
+            rollcall_routing::Strategy::default(),
+            Arc::new(NoInboxes),
+        ));
         Node { id: NodeId(id), mesh, answers, forwarder, sessions: Arc::default() }
     }
 
@@ -292,4 +309,19 @@ async fn a_route_that_was_lost_on_the_way_is_there_after_the_next_comparison() {
     assert_eq!(nodes[0].receivers("x"), [], "all is known again, and no more");
     stop.cancel();
     within(comparing.join_next()).await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_node_that_wants_only_qos_0_holds_no_acknowledgement_up() {
+    let nodes = cluster(2).await;
+    let decided = nodes[0].forwarder.spread("s", QoS::AtLeastOnce, 0);
+    nodes[1].forwarder.route_added("s", true);
+    nodes[1].forwarder.members(GROUP, 0, false, 2);
+    assert!(within(nodes[1].forwarder.announce().unwrap()).await);
+    assert_eq!(nodes[1].forwarder.announced_routes("", "", 9), [(GROUP.to_owned(), 2), ("s".to_owned(), 1)]);
+    nodes[1].mesh.shutdown().await;
+    let both = NodeDelivery { groups: vec![GROUP.into()], ..NodeDelivery::plain() };
+    assert_eq!(nodes[0].forwarder.spread("s", QoS::AtMostOnce, 0).peers, [(nodes[1].id, both)]);
+    assert_eq!(nodes[0].publishes("s").await, []);
+    assert_eq!(nodes[0].forwarder.clone().publish(message("s"), decided).await.nodes, 0, "nor as a latecomer");
 }

@@ -8,10 +8,14 @@
 mod forwarder;
 #[cfg(test)]
 mod forwarder_test;
+#[cfg(test)]
+mod inbox_routes_test;
 mod local_routes;
 mod owner_calls;
 mod receiver;
 mod remote_routes;
+#[cfg(test)]
+mod remote_routes_test;
 mod session_calls;
 mod stream_items;
 

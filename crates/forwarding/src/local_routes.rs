@@ -35,18 +35,18 @@ impl LocalRoutes {
     }
 
     /// Adds a subscription; returns the change to announce, if any.
-    pub(crate) fn add(&mut self, filter: &str) -> Option<Bytes> {
-        self.routes.add(filter).map(change)
+    pub(crate) fn add(&mut self, filter: &str, qos_0_only: bool) -> Option<Bytes> {
+        self.routes.add(filter, qos_0_only).map(change)
     }
 
     /// Removes a subscription; returns the change to announce, if any.
-    pub(crate) fn remove(&mut self, filter: &str) -> Option<Bytes> {
-        self.routes.remove(filter).map(change)
+    pub(crate) fn remove(&mut self, filter: &str, qos_0_only: bool) -> Option<Bytes> {
+        self.routes.remove(filter, qos_0_only).map(change)
     }
 
     /// Sets the members of a shared group; returns the change to announce, if any.
-    pub(crate) fn set_members(&mut self, group: &str, count: u32, away: bool) -> Option<Bytes> {
-        self.routes.set_members(group, count, away).map(change)
+    pub(crate) fn set_members(&mut self, group: &str, count: u32, away: bool, qos_0_only: u32) -> Option<Bytes> {
+        self.routes.set_members(group, count, away, qos_0_only).map(change)
     }
 
     /// Some of them, in the order of filters.
@@ -101,8 +101,8 @@ fn change(change: rollcall_routing::RouteChange) -> Bytes {
 }
 
 fn encode_route(route: rollcall_routing::Route) -> Route {
-    let rollcall_routing::Route { filter, count, away } = route;
-    Route { filter, count, away }
+    let rollcall_routing::Route { filter, count, away, qos_0_only } = route;
+    Route { filter, count, away, qos_0_only }
 }
 
 fn item(item: Item) -> Bytes {

@@ -1510,6 +1510,9 @@ pub struct Route {
     /// Of a shared filter: nobody has a connection.
     #[prost(bool, tag = "3")]
     pub away: bool,
+    /// Further subscriptions, which want only messages of QoS 0: an inbox brings them the rest. 0 until inbox groups are founded.
+    #[prost(uint32, tag = "4")]
+    pub qos_0_only: u32,
 }
 /// One change of the sender's routes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1520,7 +1523,7 @@ pub struct RouteChange {
     /// Numbered in the incarnation without a gap.
     #[prost(uint64, tag = "2")]
     pub sequence: u64,
-    /// With a count of 0 it goes.
+    /// With both counts at 0 it goes.
     #[prost(message, optional, tag = "3")]
     pub route: ::core::option::Option<Route>,
 }

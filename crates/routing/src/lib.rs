@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 mod affinity;
+mod homes;
 mod peer_routes;
 mod routes;
 mod shared;

@@ -1,14 +1,15 @@
-//! The other nodes' routes as this node knows them, and who wants a message.
+//! The routes of the other nodes and of the inbox groups as this node knows them, and who wants a message.
 //!
 //! A peer whose routes are not known is taken to want everything: a node that has just started must not lose what it
 //! accepts. Each peer's routes belong to one incarnation; a newer one starts afresh, and a fenced one's are dropped.
 
 use crate::{
     Affinity, Draw, Group, Route, RouteChange, RouteDigest, RouteSnapshot, Strategy, SubscriptionTable, filter_matches,
+    homes::Homes,
     routes::{Members, hash_of},
     split_shared,
 };
-use rollcall_types::{Home, Incarnation, NodeId};
+use rollcall_types::{Home, InboxGroup, Incarnation, NodeId, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -26,13 +27,16 @@ pub enum UpdateOutcome {
     Over,
 }
 
-/// The routes of all peers.
+/// The routes of all peers and inbox groups.
 #[derive(Clone, Debug, Default)]
 pub struct PeerRoutes {
     peers: BTreeMap<NodeId, Peer>,
-    table: SubscriptionTable<Interest, ()>,
-    /// Members by node, this one's included.
-    groups: BTreeMap<Arc<str>, Group<Home>>,
+    /// With whether only messages of QoS 0 are wanted.
+    table: SubscriptionTable<Interest, bool>,
+    /// Each with the whole text of its shared group, if it is shared.
+    inboxes: SubscriptionTable<(InboxGroup, Option<Arc<str>>), ()>,
+    /// Members by home, this node's included.
+    groups: BTreeMap<Arc<str>, Homes>,
     me: NodeId,
 }
 
@@ -56,13 +60,15 @@ struct Peer {
     shared: BTreeMap<Arc<str>, Members>,
 }
 
-/// Who of the other nodes wants a message.
+/// Who of the other nodes and the inbox groups wants a message.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Interested {
     /// Nodes with plain subscriptions, or whose routes are not known.
     pub nodes: BTreeSet<NodeId>,
     /// Those of them whose routes are not known.
     pub unannounced: BTreeSet<NodeId>,
+    /// Inbox groups with plain subscriptions.
+    pub inboxes: BTreeSet<InboxGroup>,
     /// Shared groups with members there, by their whole text.
     pub groups: BTreeSet<Arc<str>>,
 }
@@ -174,17 +180,26 @@ impl PeerRoutes {
 
     /// Who wants a message with this topic.
     #[must_use]
-    pub fn interested(&self, topic: &str) -> Interested {
+    pub fn interested(&self, topic: &str, qos: QoS) -> Interested {
         let unknown = |(node, peer): (&NodeId, &Peer)| {
             let unannounced = peer.sequence.is_none() && peer.alive.is_some_and(|alive| alive > peer.fenced);
             unannounced.then_some(*node)
         };
         let unannounced: BTreeSet<NodeId> = self.peers.iter().filter_map(unknown).collect();
-        let mut interested = Interested { nodes: unannounced.clone(), unannounced, groups: BTreeSet::new() };
+        let mut interested = Interested { nodes: unannounced.clone(), unannounced, ..Interested::default() };
+        if qos != QoS::AtMostOnce && !self.inboxes.is_empty() {
+            self.inboxes.for_each_match(topic, |(inboxes, group), ()| {
+                match group {
+                    None => interested.inboxes.insert(*inboxes),
+                    Some(group) => interested.groups.insert(Arc::clone(group)),
+                };
+            });
+        }
         if self.table.is_empty() {
             return interested;
         }
-        self.table.for_each_match(topic, |interest, ()| match &interest.group {
+        self.table.for_each_match(topic, |interest, qos_0_only| match &interest.group {
+            _ if *qos_0_only && qos != QoS::AtMostOnce => {}
             None => {
                 interested.nodes.insert(interest.node);
             }
@@ -196,74 +211,93 @@ impl PeerRoutes {
     }
 
     /// The members of a shared group on this node, as announced to peers; 0: none any more. Other filters change nothing.
-    pub fn set_own(&mut self, group: &str, count: u32, away: bool) {
+    pub fn set_own(&mut self, group: &str, count: u32, away: bool, qos_0_only: u32) {
         if split_shared(group).is_some() {
-            self.set_members(&group.into(), Home::Here, Members { count, away });
+            self.set_members(&group.into(), Home::Here, Members { count, away, qos_0_only });
+        }
+    }
+
+    /// A route of an inbox group from now on; with a count of 0 it goes.
+    pub fn set_of_inboxes(&mut self, inboxes: InboxGroup, filter: &str, count: u32, away: bool) {
+        let (group, filter) = split_shared(filter).map_or((None, filter), |(_, bare)| (Some(Arc::from(filter)), bare));
+        if let Some(group) = &group {
+            self.set_members(group, Home::Inboxes(inboxes), Members { count, away, qos_0_only: 0 });
+        }
+        if count == 0 {
+            self.inboxes.remove(&(inboxes, group), filter);
+        } else {
+            self.inboxes.add((inboxes, group), filter, ());
         }
     }
 
     /// The shared groups with members on this node that a message with this topic is for. Looks at every group there is.
-    pub fn own_groups(&self, topic: &str) -> impl Iterator<Item = &Arc<str>> {
+    pub fn own_groups(&self, topic: &str, qos: QoS) -> impl Iterator<Item = &Arc<str>> {
         let matches = move |group: &str| split_shared(group).is_some_and(|(_, filter)| filter_matches(filter, topic));
-        self.groups.iter().filter(move |(text, group)| matches(text) && group.has(&Home::Here)).map(|(text, _)| text)
+        self.groups
+            .iter()
+            .filter(move |(text, group)| matches(text) && group.at(qos).has(&Home::Here))
+            .map(|(text, _)| text)
     }
 
-    /// The members of a shared group by node.
+    /// The members of a shared group by home, for messages of this QoS.
     #[must_use]
-    pub fn group(&self, group: &str) -> Option<&Group<Home>> {
-        self.groups.get(group)
+    pub fn group(&self, group: &str, qos: QoS) -> Option<&Group<Home>> {
+        self.groups.get(group).map(|homes| homes.at(qos))
     }
 
-    /// Chooses a node for a shared group among those with members that were not tried for this message.
+    /// Chooses a home for a shared group among those with members that were not tried for this message.
     #[must_use]
-    pub fn choose(&self, group: &str, strategy: Strategy, draw: Draw, tried: &BTreeSet<Home>) -> Option<Home> {
+    pub fn choose(
+        &self,
+        group: &str,
+        qos: QoS,
+        strategy: Strategy,
+        draw: Draw,
+        tried: &BTreeSet<Home>,
+    ) -> Option<Home> {
         let node = |home: &Home| name_of(*home, self.me);
-        self.groups.get(group)?.choose_ranked(strategy, draw, tried, node)
+        self.group(group, qos)?.choose_ranked(strategy, draw, tried, node)
     }
 
-    /// The node whose members of a shared group get all that is about one client; `me` is this node.
+    /// The home whose members of a shared group get all that is about one client; `me` is this node.
     #[must_use]
     pub fn keeper(&self, group: &str, of: Affinity, me: NodeId) -> Option<Home> {
         let name = |home: &Home| name_of(*home, me);
-        self.groups.get(group)?.keeper(of, name)
+        self.group(group, QoS::AtLeastOnce)?.keeper(of, name)
     }
 
     fn set(&mut self, node: NodeId, route: &Route) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        let members = Members { count: route.count, away: route.away };
+        let members = Members { count: route.count, away: route.away, qos_0_only: route.qos_0_only };
         let Some((_, filter)) = split_shared(&route.filter) else {
             let (interest, filter) = (Interest { node, group: None }, &route.filter);
-            let before = Members { count: u32::from(self.table.has(&interest, filter)), away: false };
+            let before = self.table.options_of(&interest, filter).copied().map(Members::plain).unwrap_or_default();
             peer.digest ^= hash_of(filter, before) ^ hash_of(filter, members);
-            if members.count == 0 {
+            if members.total() == 0 {
                 self.table.remove(&interest, filter);
             } else {
-                self.table.add(interest, filter, ());
+                self.table.add(interest, filter, members.count == 0);
             }
             return;
         };
         let text: Arc<str> = route.filter.as_str().into();
-        let before = match members.count {
+        let before = match members.total() {
             0 => peer.shared.remove(&text),
             _ => peer.shared.insert(Arc::clone(&text), members),
         };
         peer.digest ^= hash_of(&text, before.unwrap_or_default()) ^ hash_of(&text, members);
         let interest = Interest { node, group: Some(Arc::clone(&text)) };
-        if members.count == 0 {
+        if members.total() == 0 {
             self.table.remove(&interest, filter);
         } else {
-            self.table.add(interest, filter, ());
+            self.table.add(interest, filter, members.count == 0);
         }
         self.set_members(&text, Home::Peer(node), members);
     }
 
     fn set_members(&mut self, text: &Arc<str>, home: Home, members: Members) {
         let group = self.groups.entry(Arc::clone(text)).or_default();
-        if members.away {
-            group.set_away(home, members.count);
-        } else {
-            group.set(home, members.count);
-        }
+        group.set(home, members);
         if group.is_empty() {
             self.groups.remove(text);
         }

@@ -20,15 +20,17 @@ pub struct RouteChange {
     pub route: Route,
 }
 
-/// One route.
+/// One route. With both counts at 0 it is gone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Route {
     /// The filter, shared ones with their `$share/group/`.
     pub filter: String,
-    /// Subscriptions it stands for; 0: none any more. For a shared filter those with a connection, if there is any.
+    /// Subscriptions that want messages of any QoS. For a shared filter those with a connection, if there is any.
     pub count: u32,
     /// A shared filter none of whose members has a connection: members elsewhere come first.
     pub away: bool,
+    /// Further subscriptions, all with a connection, that want only messages of QoS 0: an inbox brings them the rest.
+    pub qos_0_only: u32,
 }
 
 /// All routes of a node at one place in the order of its changes.
@@ -68,6 +70,18 @@ pub struct OwnRoutes {
 pub(crate) struct Members {
     pub(crate) count: u32,
     pub(crate) away: bool,
+    pub(crate) qos_0_only: u32,
+}
+
+impl Members {
+    /// What peers know of a plain filter that somebody has.
+    pub(crate) fn plain(qos_0_only: bool) -> Self {
+        Members { count: u32::from(!qos_0_only), away: false, qos_0_only: u32::from(qos_0_only) }
+    }
+
+    pub(crate) fn total(self) -> u32 {
+        self.count.saturating_add(self.qos_0_only)
+    }
 }
 
 impl OwnRoutes {
@@ -89,28 +103,26 @@ impl OwnRoutes {
     }
 
     /// Adds a subscription; returns the change to announce, if any.
-    pub fn add(&mut self, filter: &str) -> Option<RouteChange> {
-        let count = self.count(filter).saturating_add(1);
-        self.set(filter, Members { count, away: false })
+    pub fn add(&mut self, filter: &str, qos_0_only: bool) -> Option<RouteChange> {
+        self.step(filter, qos_0_only, 1)
     }
 
     /// One subscription less with this filter; what to announce, if anything. One that is not there changes
     /// nothing.
-    pub fn remove(&mut self, filter: &str) -> Option<RouteChange> {
-        let count = self.routes.get(filter)?.count.saturating_sub(1);
-        self.set(filter, Members { count, away: false })
+    pub fn remove(&mut self, filter: &str, qos_0_only: bool) -> Option<RouteChange> {
+        self.step(filter, qos_0_only, -1)
     }
 
     /// The members of a shared filter from now on: those with a connection, or else all of them, who are away. What to
     /// announce, if anything.
-    pub fn set_members(&mut self, filter: &str, count: u32, away: bool) -> Option<RouteChange> {
-        self.set(filter, Members { count, away: away && count > 0 })
+    pub fn set_members(&mut self, filter: &str, count: u32, away: bool, qos_0_only: u32) -> Option<RouteChange> {
+        self.set(filter, Members { count, away: away && count > 0, qos_0_only })
     }
 
     /// Subscriptions with this filter.
     #[must_use]
     pub fn count(&self, filter: &str) -> u32 {
-        self.routes.get(filter).map_or(0, |members| members.count)
+        self.routes.get(filter).map_or(0, |members| members.total())
     }
 
     /// The next filters behind `after` that begin with `prefix`, each with its subscriptions.
@@ -118,7 +130,9 @@ impl OwnRoutes {
         let from = if after >= prefix { Bound::Excluded(after) } else { Bound::Included(prefix) };
         // Of an empty `after` nothing is excluded: a filter is never empty.
         let behind = self.routes.range::<str, _>((from, Bound::Unbounded));
-        behind.take_while(move |(filter, _)| filter.starts_with(prefix)).map(|(f, members)| (f.as_str(), members.count))
+        behind
+            .take_while(move |(filter, _)| filter.starts_with(prefix))
+            .map(|(f, members)| (f.as_str(), members.total()))
     }
 
     /// All there is, for a peer that knows nothing or has missed something.
@@ -150,8 +164,15 @@ impl OwnRoutes {
         self.routes.is_empty()
     }
 
+    fn step(&mut self, filter: &str, qos_0_only: bool, by: i32) -> Option<RouteChange> {
+        let mut members = self.routes.get(filter).copied().unwrap_or_default();
+        let count = if qos_0_only { &mut members.qos_0_only } else { &mut members.count };
+        *count = count.saturating_add_signed(by);
+        self.set(filter, Members { away: false, ..members })
+    }
+
     fn set(&mut self, filter: &str, members: Members) -> Option<RouteChange> {
-        let before = match members.count {
+        let before = match members.total() {
             0 => self.routes.remove(filter),
             _ => self.routes.insert(filter.to_owned(), members),
         };
@@ -166,17 +187,21 @@ impl OwnRoutes {
     }
 }
 
-fn route(filter: &str, Members { count, away }: Members) -> Route {
-    Route { filter: filter.to_owned(), count, away }
+fn route(filter: &str, Members { count, away, qos_0_only }: Members) -> Route {
+    Route { filter: filter.to_owned(), count, away, qos_0_only }
 }
 
 /// The part of `members` that peers need to know.
 fn announced_members(filter: &str, members: Members) -> Members {
-    if crate::split_shared(filter).is_some() { members } else { Members { count: members.count.min(1), away: false } }
+    if crate::split_shared(filter).is_some() || members.total() == 0 {
+        members
+    } else {
+        Members::plain(members.count == 0)
+    }
 }
 
 /// A route's part in the digest; 0 for none.
-pub(crate) fn hash_of(filter: &str, Members { count, away }: Members) -> u64 {
-    let seed = u64::from(count) | u64::from(away) << 32;
-    if count == 0 { 0 } else { xxh3_64_with_seed(filter.as_bytes(), seed) }
+pub(crate) fn hash_of(filter: &str, Members { count, away, qos_0_only }: Members) -> u64 {
+    let seed = u64::from(count) | u64::from(away) << 32 | u64::from(qos_0_only) << 33;
+    if count == 0 && qos_0_only == 0 { 0 } else { xxh3_64_with_seed(filter.as_bytes(), seed) }
 }

@@ -79,7 +79,7 @@ impl<M: Ord + Clone> Group<M> {
         self.set_all(member, weight, true);
     }
 
-    fn set_all(&mut self, member: M, weight: u32, away: bool) {
+    pub(crate) fn set_all(&mut self, member: M, weight: u32, away: bool) {
         if weight == 0 {
             self.members.remove(&member);
         } else {
@@ -98,6 +98,12 @@ impl<M: Ord + Clone> Group<M> {
     #[must_use]
     pub fn has(&self, member: &M) -> bool {
         self.members.contains_key(member)
+    }
+
+    /// Whether any member has a connection.
+    #[must_use]
+    pub fn has_connected(&self) -> bool {
+        self.members.values().any(|member| !member.away)
     }
 
     /// Members in all.

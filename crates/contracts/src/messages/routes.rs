@@ -1,5 +1,6 @@
-//! How a node's broker announces its subscriptions to the other nodes.
+//! How a node's broker announces its subscriptions to the other nodes, and how it learns those of the inbox groups.
 
+use rollcall_inbox::Route;
 use rollcall_types::{InboxGroup, LogIndex};
 use std::pin::Pin;
 
@@ -30,4 +31,19 @@ pub trait RouteBoard: Send + Sync + 'static {
     /// True once every node with a lease, this one included, has followed the group's routes up to this entry. A node that
     /// does not answer is waited for until it is counted out. The wait is bounded; false if it ran out.
     fn inbox_routes_known(&self, group: InboxGroup, index: LogIndex) -> Announced;
+}
+
+/// Upward call: the routes of the inbox groups, as this node follows them.
+pub trait InboxRouteSink: Send + Sync + 'static {
+    /// Applies these in order. Every later spread regards them.
+    fn set_inbox_routes(&self, group: InboxGroup, routes: &[Route]);
+}
+
+/// Downward call: how far the nodes have followed the routes of the inbox groups.
+pub trait InboxRouteProgress: Send + Sync + 'static {
+    /// Answers `PeerPublisher::inbox_routes_pending`.
+    fn pending(&self) -> Option<Announced>;
+
+    /// Answers [`RouteBoard::inbox_routes_known`].
+    fn known(&self, group: InboxGroup, index: LogIndex) -> Announced;
 }

@@ -5,10 +5,11 @@ use rollcall_routing::{
     Draw, OwnRoutes, PeerRoutes, Route, RouteChange, RouteDigest, RouteSnapshot, Strategy as Choice, UpdateOutcome,
     filter_matches, split_shared,
 };
-use rollcall_types::{Home, Incarnation, NodeId};
+use rollcall_types::{Home, Incarnation, NodeId, QoS};
 use std::collections::{BTreeMap, BTreeSet};
 
 const PEER: NodeId = NodeId(2);
+const QOS: QoS = QoS::AtLeastOnce;
 const FILTERS: [&str; 7] = ["a", "a/+", "#", "$share/g/a/#", "$share/g/a", "$share/h/a/#", "b/c"];
 const TOPICS: [&str; 5] = ["a", "a/b", "b/c", "$x", "c/d/e"];
 
@@ -74,17 +75,17 @@ proptest! {
             match step {
                 Step::Add(filter) => {
                     *model.entry(FILTERS[filter]).or_default() += 1;
-                    under_way.extend(own.add(FILTERS[filter]).map(Sent::Change));
+                    under_way.extend(own.add(FILTERS[filter], false).map(Sent::Change));
                 }
                 Step::Remove(filter) => {
                     if let Some(count) = model.get_mut(FILTERS[filter]) {
                         *count = count.saturating_sub(1);
                     }
-                    under_way.extend(own.remove(FILTERS[filter]).map(Sent::Change));
+                    under_way.extend(own.remove(FILTERS[filter], false).map(Sent::Change));
                 }
                 Step::AllAway(filter) => {
                     let count = own.count(FILTERS[filter]);
-                    under_way.extend(own.set_members(FILTERS[filter], count, true).map(Sent::Change));
+                    under_way.extend(own.set_members(FILTERS[filter], count, true, 0).map(Sent::Change));
                 }
                 Step::Restart => {
                     incarnation += 1;
@@ -117,14 +118,14 @@ proptest! {
         model.retain(|_, count| *count > 0);
         for topic in TOPICS {
             let wants = |filter: &str| filter_matches(split_shared(filter).map_or(filter, |(_, bare)| bare), topic);
-            let found = routes.interested(topic);
+            let found = routes.interested(topic, QOS);
             let plain = model.keys().any(|filter| split_shared(filter).is_none() && wants(filter));
             prop_assert_eq!(found.nodes.contains(&PEER), plain, "{}", topic);
             let groups: BTreeSet<&str> =
                 model.keys().filter(|filter| split_shared(filter).is_some() && wants(filter)).copied().collect();
             prop_assert_eq!(found.groups.iter().map(AsRef::as_ref).collect::<BTreeSet<&str>>(), groups);
             for group in found.groups {
-                prop_assert_eq!(routes.group(&group).unwrap().weight(), u64::from(model[&*group]));
+                prop_assert_eq!(routes.group(&group, QOS).unwrap().weight(), u64::from(model[&*group]));
             }
         }
     }
@@ -134,23 +135,23 @@ proptest! {
 fn who_has_not_told_its_routes_wants_everything_and_a_fenced_one_nothing() {
     let mut routes = PeerRoutes::new();
     routes.set_peers(&alive(3));
-    assert_eq!(routes.interested("x").nodes, BTreeSet::from([PEER]));
+    assert_eq!(routes.interested("x", QOS).nodes, BTreeSet::from([PEER]));
     let mut own = OwnRoutes::new();
     own.begin(Incarnation(3));
-    own.add("a");
-    own.add("$share/g/x");
+    own.add("a", false);
+    own.add("$share/g/x", false);
     assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::Known);
     assert!(routes.knows(PEER, Incarnation(3)) && !routes.knows(PEER, Incarnation(4)));
-    assert_eq!(routes.interested("a").nodes, BTreeSet::from([PEER]));
-    assert!(routes.interested("x").nodes.is_empty() && routes.interested("x").groups.len() == 1);
+    assert_eq!(routes.interested("a", QOS).nodes, BTreeSet::from([PEER]));
+    assert!(routes.interested("x", QOS).nodes.is_empty() && routes.interested("x", QOS).groups.len() == 1);
     routes.fence(PEER, Incarnation(3));
-    assert_eq!(routes.interested("a"), Default::default());
-    assert_eq!(routes.interested("x"), Default::default());
+    assert_eq!(routes.interested("a", QOS), Default::default());
+    assert_eq!(routes.interested("x", QOS), Default::default());
     assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::Over, "it never revives");
     routes.set_peers(&alive(4));
-    assert_eq!(routes.interested("a").nodes, BTreeSet::from([PEER]), "the next one has not told yet");
+    assert_eq!(routes.interested("a", QOS).nodes, BTreeSet::from([PEER]), "the next one has not told yet");
     routes.set_peers(&BTreeMap::new());
-    assert_eq!(routes.interested("a"), Default::default());
+    assert_eq!(routes.interested("a", QOS), Default::default());
 }
 
 #[test]
@@ -158,11 +159,15 @@ fn only_the_coming_and_going_of_a_plain_filter_is_told_and_each_change_of_a_shar
     let mut own = OwnRoutes::new();
     own.begin(Incarnation(1));
     let told: Vec<Option<u32>> =
-        ["a", "a", "$share/g/a", "$share/g/a"].map(|f| own.add(f).map(|c| c.route.count)).to_vec();
+        ["a", "a", "$share/g/a", "$share/g/a"].map(|f| own.add(f, false).map(|c| c.route.count)).to_vec();
     assert_eq!(told, [Some(1), None, Some(1), Some(2)]);
-    let told: Vec<Option<u32>> = ["a", "a", "a", "$share/g/a"].map(|f| own.remove(f).map(|c| c.route.count)).to_vec();
+    let told: Vec<Option<u32>> =
+        ["a", "a", "a", "$share/g/a"].map(|f| own.remove(f, false).map(|c| c.route.count)).to_vec();
     assert_eq!(told, [None, Some(0), None, Some(1)]);
-    assert_eq!(own.snapshot().routes, [Route { filter: "$share/g/a".to_owned(), count: 1, away: false }]);
+    assert_eq!(
+        own.snapshot().routes,
+        [Route { filter: "$share/g/a".to_owned(), count: 1, away: false, qos_0_only: 0 }]
+    );
     assert_eq!(own.snapshot().sequence, 5);
 }
 
@@ -174,11 +179,11 @@ proptest! {
         let nodes: Vec<NodeId> = (2..).take(there.len()).map(NodeId).collect();
         let mut routes = PeerRoutes::new();
         routes.set_peers(&nodes.iter().map(|node| (*node, Some(Incarnation(1)))).collect());
-        routes.set_own(GROUP, here, false);
-        routes.set_own("a/+", 7, false);
+        routes.set_own(GROUP, here, false, 0);
+        routes.set_own("a/+", 7, false, 0);
         let mut members = BTreeMap::from([(Home::Here, here)]);
         for (node, count) in nodes.iter().zip(&there) {
-            let told = (*count > 0).then(|| Route { filter: GROUP.to_owned(), count: *count, away: false });
+            let told = (*count > 0).then(|| Route { filter: GROUP.to_owned(), count: *count, away: false, qos_0_only: 0 });
             let snapshot =
                 RouteSnapshot { incarnation: Incarnation(1), sequence: 0, routes: told.into_iter().collect() };
             prop_assert_eq!(routes.install(*node, &snapshot), UpdateOutcome::Known);
@@ -188,20 +193,20 @@ proptest! {
         let draw = Draw { random: 0, client_hash: 0 };
         let mut chosen = BTreeMap::<Home, u32>::new();
         for _ in 0..members.values().sum::<u32>() * rounds {
-            let home = routes.choose(GROUP, Choice::RoundRobin, draw, &BTreeSet::new());
+            let home = routes.choose(GROUP, QOS, Choice::RoundRobin, draw, &BTreeSet::new());
             *chosen.entry(home.unwrap()).or_default() += 1;
         }
         prop_assert_eq!(chosen, members.iter().map(|(home, count)| (*home, count * rounds)).collect::<BTreeMap<_, _>>());
-        let found = routes.interested("a/b");
+        let found = routes.interested("a/b", QOS);
         prop_assert_eq!(!found.groups.is_empty(), there.iter().any(|count| *count > 0));
         prop_assert!(found.nodes.is_empty() && found.unannounced.is_empty());
-        prop_assert_eq!(routes.own_groups("a/b").count(), usize::from(here > 0));
-        prop_assert_eq!(routes.own_groups("b/b").count(), 0);
+        prop_assert_eq!(routes.own_groups("a/b", QOS).count(), usize::from(here > 0));
+        prop_assert_eq!(routes.own_groups("b/b", QOS).count(), 0);
         // A node that is fenced is chosen no more, and its members do not come back.
         routes.fence(nodes[0], Incarnation(1));
         members.remove(&Home::Peer(nodes[0]));
         let mut tried = BTreeSet::new();
-        while let Some(home) = routes.choose(GROUP, Choice::RoundRobin, draw, &tried) {
+        while let Some(home) = routes.choose(GROUP, QOS, Choice::RoundRobin, draw, &tried) {
             prop_assert!(tried.insert(home));
         }
         prop_assert_eq!(tried, members.keys().copied().collect::<BTreeSet<_>>());
@@ -213,25 +218,25 @@ fn whether_all_members_are_away_is_told_and_matters_while_others_are_left() {
     const GROUP: &str = "$share/g/a";
     let mut own = OwnRoutes::new();
     own.begin(Incarnation(1));
-    own.set_members(GROUP, 2, false);
+    own.set_members(GROUP, 2, false, 0);
     let mut routes = PeerRoutes::new();
     routes.set_peers(&alive(1));
-    routes.set_own(GROUP, 1, true);
+    routes.set_own(GROUP, 1, true, 0);
     assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::Known);
     let draw = Draw { random: 0, client_hash: 0 };
     let chosen = |routes: &PeerRoutes, tried: &[Home]| {
         let tried = tried.iter().copied().collect();
-        (0..12).filter_map(|_| routes.choose(GROUP, Choice::RoundRobin, draw, &tried)).collect::<BTreeSet<_>>()
+        (0..12).filter_map(|_| routes.choose(GROUP, QOS, Choice::RoundRobin, draw, &tried)).collect::<BTreeSet<_>>()
     };
     assert_eq!(chosen(&routes, &[]), BTreeSet::from([Home::Peer(PEER)]));
     assert_eq!(chosen(&routes, &[Home::Peer(PEER)]), BTreeSet::from([Home::Here]), "nobody else is left");
-    assert_eq!(own.set_members(GROUP, 2, false), None, "nothing new");
-    let gone = own.set_members(GROUP, 2, true).unwrap();
-    assert_eq!(gone.route, Route { filter: GROUP.to_owned(), count: 2, away: true });
+    assert_eq!(own.set_members(GROUP, 2, false, 0), None, "nothing new");
+    let gone = own.set_members(GROUP, 2, true, 0).unwrap();
+    assert_eq!(gone.route, Route { filter: GROUP.to_owned(), count: 2, away: true, qos_0_only: 0 });
     assert_eq!(routes.apply(PEER, &gone), UpdateOutcome::Known);
     assert_eq!(chosen(&routes, &[]), BTreeSet::from([Home::Here, Home::Peer(PEER)]));
     assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::Known);
-    let left = own.set_members(GROUP, 0, true).unwrap();
+    let left = own.set_members(GROUP, 0, true, 0).unwrap();
     assert!(!left.route.away);
     assert_eq!(routes.apply(PEER, &left), UpdateOutcome::Known);
     assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::Known);

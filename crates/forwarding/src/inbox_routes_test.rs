@@ -1,0 +1,73 @@
+//! Which inbox groups a message goes to.
+
+#![allow(clippy::unwrap_used)]
+
+use crate::remote_routes::{RemoteRoutes, Standing};
+use rollcall_contracts::{FanOut, Unserved};
+use rollcall_inbox::{Choice, Recipients, Route};
+use rollcall_routing::{Strategy, hash_of_client};
+use rollcall_types::{ClientId, Home, InboxGroup, Incarnation, NodeId, QoS};
+use std::collections::BTreeSet;
+
+const SHARED: &str = "$share/g/s";
+
+fn set(remote: &mut RemoteRoutes, group: u16, filter: &str, count: u32, away: bool) {
+    remote.set_of_inboxes(InboxGroup(group), &[Route { filter: filter.to_owned(), count, away }]);
+}
+
+#[test]
+fn each_group_that_wants_a_message_is_named_once_and_none_at_qos_0() {
+    let mut remote = RemoteRoutes::default();
+    for (group, filter) in [(4, "s"), (4, "#"), (4, "$share/h/+"), (1, SHARED), (2, "other"), (3, "s")] {
+        set(&mut remote, group, filter, 1, false);
+    }
+    set(&mut remote, 3, "s", 0, false);
+    let to = |plain, shared: &str| Recipients { plain, shared: vec![shared.into()], choice: Choice::InTurn };
+    let expected = [(InboxGroup(1), to(false, SHARED)), (InboxGroup(4), to(true, "$share/h/+"))];
+    assert_eq!(remote.spread("s", QoS::ExactlyOnce, 0).inboxes, expected);
+    assert_eq!(remote.spread("x/y", QoS::AtLeastOnce, 0).inboxes.len(), 1);
+    assert_eq!(remote.spread("s", QoS::AtMostOnce, 0), FanOut::here());
+}
+
+#[test]
+fn no_node_serves_a_shared_subscription_that_a_group_was_chosen_for() {
+    let mut remote = RemoteRoutes::default();
+    set(&mut remote, 0, SHARED, 1, true);
+    remote.set_own(SHARED, 0, false, 1);
+    remote.set_members(Incarnation(2), &[(NodeId(2), Standing { last: Incarnation(1), alive: true })].into());
+    let FanOut { here, peers, inboxes, .. } = remote.spread("s", QoS::AtLeastOnce, 0);
+    assert_eq!(inboxes.len(), 1);
+    assert!(!here.serves(SHARED) && !peers[0].1.serves(SHARED));
+    assert!(remote.spread("s", QoS::AtMostOnce, 0).here.serves(SHARED));
+}
+
+#[test]
+fn a_message_goes_on_to_connected_members_first() {
+    let mut remote = RemoteRoutes::default();
+    set(&mut remote, 0, SHARED, 5, true);
+    remote.set_own(SHARED, 0, false, 1);
+    assert!(!remote.has_connected_member(SHARED));
+    set(&mut remote, 1, SHARED, 1, false);
+    assert!(remote.has_connected_member(SHARED));
+    let mut unserved = Unserved { group: SHARED.into(), tried: BTreeSet::new(), client_hash: 0 };
+    for home in [1, 0].map(|group| Home::Inboxes(InboxGroup(group))) {
+        assert_eq!(remote.choose_again(&unserved), Some(home));
+        unserved.tried.insert(home);
+    }
+    assert_eq!(remote.choose_again(&unserved), None);
+}
+
+#[test]
+fn the_group_chooses_its_member_by_the_strategy_and_for_events_by_the_client() {
+    let about = ClientId::new("car").unwrap();
+    let choice = |strategy| {
+        let mut remote = RemoteRoutes::new(strategy);
+        set(&mut remote, 0, SHARED, 2, false);
+        let event = remote.spread_about("s", &about, NodeId(1));
+        assert_eq!(event.inboxes[0].1.choice, Choice::ByHash(hash_of_client("car")));
+        remote.spread("s", QoS::AtLeastOnce, 7).inboxes[0].1.choice
+    };
+    assert_eq!(choice(Strategy::RoundRobin), Choice::InTurn);
+    assert_eq!(choice(Strategy::HashOfClient), Choice::ByHash(7));
+    assert_ne!(choice(Strategy::Random), choice(Strategy::Random));
+}

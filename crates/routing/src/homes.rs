@@ -1,0 +1,31 @@
+//! Where the members of one shared group are. A member with an inbox counts at its node for messages of QoS 0, and at its
+//! inbox group for the others.
+
+use crate::{routes::Members, shared::Group};
+use rollcall_types::{Home, QoS};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Homes {
+    qos_0: Group<Home>,
+    qos_1_and_2: Group<Home>,
+}
+
+impl Homes {
+    /// Those among which a message of this QoS finds its member.
+    pub(crate) fn at(&self, qos: QoS) -> &Group<Home> {
+        if qos == QoS::AtMostOnce { &self.qos_0 } else { &self.qos_1_and_2 }
+    }
+
+    pub(crate) fn set(&mut self, home: Home, members: Members) {
+        self.qos_1_and_2.set_all(home, members.count, members.away);
+        match home {
+            Home::Inboxes(_) => {}
+            _ if members.away && members.qos_0_only > 0 => self.qos_0.set(home, members.qos_0_only),
+            _ => self.qos_0.set_all(home, members.total(), members.away),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.qos_0.is_empty() && self.qos_1_and_2.is_empty()
+    }
+}
