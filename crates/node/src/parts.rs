@@ -70,7 +70,9 @@ impl Parts {
         let admission = Admission::new(settings::admission(config), accounts.clone());
         let admission = Arc::new(admission.with_chain(chain).with_cluster_secret(secret).with_lease(gate.clone()));
 
-        let forwarder = Arc::new(Forwarder::new(me, mesh.clone(), settings::shared_strategy(config)));
+        let inbox_routes = replication.inbox_routes().clone();
+        let forwarder = Arc::new(Forwarder::new(me, mesh.clone(), settings::shared_strategy(config), inbox_routes));
+        replication.follow_inbox_routes(forwarder.routes());
         let (groups, marks) = (replication.groups().clone(), Arc::<EventMarks>::default());
         let broker = Broker::new(
             settings::broker(config),

@@ -14,6 +14,7 @@ use crate::{
         Groups, Topology, group::GroupError, hosting::Hosting, housekeeping, inbox_hosting, leadership,
         stores::AnyStores,
     },
+    inboxes::routes::InboxRoutes,
     metrics::Metrics,
     payload::{self, COMMAND_FORMAT_VERSION},
     reads::{
@@ -32,7 +33,7 @@ use crate::{
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use prost::Message;
-use rollcall_contracts::{ConnectionEnding, PeerCall, PeerLinks};
+use rollcall_contracts::{ConnectionEnding, InboxRouteSink, PeerCall, PeerLinks};
 use rollcall_proto::{
     ConfirmTermRequest, Kind, KnownStatus, ProposeRequest, ReadFeedRequest, ReadPointRequest, StatusOf, StatusReply,
     StatusRequest,
@@ -53,6 +54,7 @@ pub struct Replication {
     retained: Arc<RetainedClient>,
     questions: Arc<Queries>,
     feeds: Arc<Feeds>,
+    inbox_routes: Arc<InboxRoutes>,
     cluster: Arc<ClusterClient>,
     states: StateReads,
     restore: RestoreClient,
@@ -112,6 +114,7 @@ impl Replication {
             let (feeds, confirming) = Feeds::new(Arc::clone(&groups), reads, stop.clone());
             tasks.spawn(until(stop.clone(), confirming));
             let feeds = Arc::new(feeds);
+            let inbox_routes = Arc::new(InboxRoutes::new(Arc::clone(&groups), Arc::clone(&points)));
             Ok(Arc::new(Replication {
                 groups,
                 points,
@@ -120,6 +123,7 @@ impl Replication {
                 retained,
                 questions,
                 feeds,
+                inbox_routes,
                 cluster,
                 states,
                 restore,
@@ -158,6 +162,12 @@ impl Replication {
     #[must_use]
     pub fn feeds(&self) -> &Arc<Feeds> {
         &self.feeds
+    }
+
+    /// How far the routes of the inbox groups are followed; not at all before [`Self::follow_inbox_routes`].
+    #[must_use]
+    pub fn inbox_routes(&self) -> &Arc<InboxRoutes> {
+        &self.inbox_routes
     }
 
     /// Changes of the cluster state.
@@ -199,6 +209,11 @@ impl Replication {
                 follower::follow(Arc::clone(&self.groups), PartitionId(p), Arc::clone(&sink), self.stop.clone());
             self.tasks.spawn(follow);
         }
+    }
+
+    /// Follows the routes of every inbox group into `sink`, until shutdown.
+    pub fn follow_inbox_routes(&self, sink: Arc<dyn InboxRouteSink>) {
+        self.tasks.spawn(until(self.stop.clone(), Arc::clone(&self.inbox_routes).run(sink)));
     }
 
     /// Answers a peer.
@@ -251,6 +266,7 @@ impl Replication {
                 Kind::State => self.states.answer_peer(call.from, call.group, &call.payload).await,
                 Kind::Restore => written(&self.restore.answer_peer(call.group, &forwarded(call.payload)?).await?),
                 Kind::ClusterPropose => written(&self.cluster.answer_peer(&forwarded(call.payload)?).await?),
+                Kind::InboxRoutes | Kind::InboxRoutesKnown => self.inbox_routes.answer_peer(kind, &call).await,
                 Kind::ReadFeed => {
                     let partition = GroupId(call.group).as_partition().ok_or("the cluster group has no feed")?;
                     let request = read::<ReadFeedRequest>(call.payload)?;

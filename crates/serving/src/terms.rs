@@ -12,7 +12,7 @@ use crate::{
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, LivenessChange, Objection, Registration};
-use rollcall_contracts::mutants::Mutant;
+use rollcall_contracts::{InboxRouteProgress as _, mutants::Mutant};
 use rollcall_controller::{LeaseEnd, LeaseRenewal, renew_lease};
 use rollcall_session::Order;
 use rollcall_types::{DisconnectReason, Incarnation, NodeId, Owner};
@@ -36,6 +36,8 @@ const RETIRED_WITHIN: Duration = Duration::from_secs(1);
 const LISTEN_PAUSE: Duration = Duration::from_secs(1);
 /// So often they are tried at the start before the node gives up: whoever has the address may be about to end.
 const LISTEN_TRIES: u32 = 20;
+/// Longest wait for the routes of the inbox groups before the listeners open. Presence does not need them.
+const INBOX_ROUTES_WITHIN: Duration = Duration::from_secs(1);
 /// Longest wait for the sockets of a lost lease to close.
 const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 
@@ -251,6 +253,7 @@ impl<'a> Serving<'a> {
         has_listened: &mut bool,
         stop: &CancellationToken,
     ) -> LeaseEnd {
+        self.member.replication.inbox_routes().begin(owner.incarnation);
         self.member.gate.begin(owner.incarnation);
         self.member.replication.presence().begin(owner);
         self.member.replication.retained().begin(owner);
@@ -272,6 +275,9 @@ impl<'a> Serving<'a> {
             standing::inbox_groups_known(&self.member.replication, owner).await;
             self.others.routes_known(owner.incarnation).await;
             self.member.events.began().await;
+            if let Some(caught_up) = self.member.replication.inbox_routes().pending() {
+                let _ = tokio::time::timeout(INBOX_ROUTES_WITHIN, caught_up).await;
+            }
         };
         let end = tokio::select! {
             biased;
@@ -345,6 +351,7 @@ impl<'a> Serving<'a> {
 
     async fn end_term(&self, owner: Owner) {
         self.member.gate.end(owner.incarnation);
+        self.member.replication.inbox_routes().end();
         self.member.replication.retained().end().await;
         self.member.replication.presence().end().await;
     }
@@ -371,6 +378,7 @@ impl<'a> Serving<'a> {
             tracing::warn!(?report, "not every client left in time; the retirement ends their claims");
         }
         self.member.gate.end(owner.incarnation);
+        self.member.replication.inbox_routes().end();
         self.member.quota.revoke();
         let change = ClusterChange::Retire { node: owner.node, up_to: owner.incarnation };
         if let Err(error) = self.member.replication.cluster().change(&change, REGISTER_WITHIN).await {

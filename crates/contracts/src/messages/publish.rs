@@ -111,7 +111,7 @@ pub trait PeerPublisher: Send + Sync + 'static {
 
     /// `None` when spreads name all inbox groups that want a message. Otherwise this node has yet to catch up with their
     /// routes in its serving term, and must await this before it spreads at QoS 1 or 2. The wait is bounded; false if it
-    /// ran out.
+    /// ran out. Await it once: a node without a serving term catches up anew at each call.
     fn inbox_routes_pending(&self) -> Option<Announced>;
 
     /// Sends to the peers of a spread, in order per peer. Never blocks: what does not fit in a peer's bounded queue is

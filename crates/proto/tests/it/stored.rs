@@ -382,7 +382,7 @@ fn streams_of_version_1_are_as_ever() {
 #[test]
 fn routes_of_version_1_are_as_ever() {
     let item = |item| StreamItem { item: Some(item) };
-    let route = |filter: &str, count| Route { filter: filter.to_owned(), count, away: false };
+    let route = |filter: &str, count| Route { filter: filter.to_owned(), count, away: false, qos_0_only: 0 };
     let change = RouteChange { incarnation: 300, sequence: 70_000, route: Some(route("$share/g/a/+", 3)) };
     let part = RoutesPart {
         incarnation: 300,

@@ -1,3 +1,4 @@
 //! The inboxes of persistent sessions in the logs of the inbox groups.
 
+pub(crate) mod routes;
 pub(crate) mod storage;

@@ -54,6 +54,7 @@ pub(super) async fn run(boot: Boot, changed_lease_ms: Option<u32>) {
         Extensions::default(),
     );
     let member = Member::new(config, replication.clone(), broker, gate, Arc::default(), Arc::new(Surroundings));
+    replication.follow_inbox_routes(Arc::new(Surroundings));
     replication.follow_feeds(&[Arc::new(Witness(boot.me, boot.common.journal.clone())), member.feed_reader()]);
     boot.seat.member.get_or_init(|| member.clone());
     boot.seat.handler.get_or_init(|| member.clone());

@@ -4,12 +4,12 @@
 use async_trait::async_trait;
 use rollcall_cluster::Objection;
 use rollcall_contracts::{
-    Account, Admission, Announced, Asked, AuthError, ConnectPermission, Explanation, FanOut, LevelUse, NodeDelivery,
-    OfCapacities, OfRates, PeerPublisher, PendingAcks, Presented, QueryRefusal, Queueing, QuotaGranted, QuotaShare,
-    QuotaUse, Rated, SourceAddress, Unserved,
+    Account, Admission, Announced, Asked, AuthError, ConnectPermission, Explanation, FanOut, InboxRouteSink, LevelUse,
+    NodeDelivery, OfCapacities, OfRates, PeerPublisher, PendingAcks, Presented, QueryRefusal, Queueing, QuotaGranted,
+    QuotaShare, QuotaUse, Rated, SourceAddress, Unserved,
 };
 use rollcall_serving::OtherMembers;
-use rollcall_types::{ClientId, Home, Incarnation, Message, NodeId, QoS};
+use rollcall_types::{ClientId, Home, InboxGroup, Incarnation, Message, NodeId, QoS};
 use std::sync::Arc;
 
 pub(super) struct Surroundings;
@@ -69,6 +69,10 @@ impl QuotaShare for Surroundings {
         false
     }
     fn revoke(&self) {}
+}
+
+impl InboxRouteSink for Surroundings {
+    fn set_inbox_routes(&self, _: InboxGroup, _: &[rollcall_inbox::Route]) {}
 }
 
 impl PeerPublisher for Surroundings {

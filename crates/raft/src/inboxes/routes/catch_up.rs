@@ -1,0 +1,104 @@
+//! No SUBACK waits for a node that is not registered. So each serving term begins by following every group up to a read point.
+
+use super::{progress::Progress, source::read_point};
+use crate::{groups::Groups, reads::read_point::ReadPoints};
+use futures_util::future::join_all;
+use rollcall_types::{GroupId, InboxGroup, Incarnation};
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering},
+};
+use tokio::sync::watch;
+
+#[derive(Default)]
+pub(super) struct CatchUp {
+    term: watch::Sender<Term>,
+    /// The stage is [`Stage::Done`]. Every message of QoS 1 or 2 asks.
+    is_done: AtomicBool,
+}
+
+/// The last serving term of this process.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Term {
+    incarnation: Incarnation,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Stage {
+    Behind,
+    Done,
+    #[default]
+    Over,
+}
+
+impl CatchUp {
+    pub(super) fn begin(&self, incarnation: Incarnation) {
+        self.change(|_| Term { incarnation, stage: Stage::Behind });
+    }
+
+    pub(super) fn end(&self) {
+        self.change(|term| Term { stage: Stage::Over, ..term });
+    }
+
+    pub(super) fn incarnation(&self) -> Incarnation {
+        self.term.borrow().incarnation
+    }
+
+    pub(super) fn serves(&self) -> bool {
+        self.term.borrow().stage != Stage::Over
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.is_done.load(Ordering::Acquire)
+    }
+
+    /// False when the node has stopped.
+    pub(super) fn done(&self) -> impl Future<Output = bool> + Send + use<> {
+        let mut term = self.term.subscribe();
+        async move { term.wait_for(|term| term.stage == Stage::Done).await.is_ok() }
+    }
+
+    /// Catches up in each term. Never ends.
+    pub(super) async fn run(&self, groups: &Groups, points: &ReadPoints, followed: &BTreeMap<InboxGroup, Progress>) {
+        let mut terms = self.term.subscribe();
+        loop {
+            let begun = *terms.borrow_and_update();
+            tokio::select! {
+                biased;
+                _ = terms.changed() => {}
+                () = catch_up(groups, points, followed, begun.incarnation), if begun.stage == Stage::Behind => {
+                    self.change(|term| if term == begun { Term { stage: Stage::Done, ..term } } else { term });
+                }
+            }
+        }
+    }
+
+    fn change(&self, next: impl FnOnce(Term) -> Term) {
+        self.term.send_modify(|term| {
+            *term = next(*term);
+            self.is_done.store(term.stage == Stage::Done, Ordering::Release);
+        });
+    }
+}
+
+/// Follows all groups up to read points that are taken now, and after the registration of this incarnation.
+pub(super) async fn catch_up(
+    groups: &Groups,
+    points: &ReadPoints,
+    followed: &BTreeMap<InboxGroup, Progress>,
+    incarnation: Incarnation,
+) {
+    let cluster = groups.cluster().replica();
+    let mut position = cluster.watch();
+    while cluster.read().state.last_incarnation(groups.me()) < incarnation {
+        let _ = position.changed().await;
+    }
+    // Groups that are founded after the registration have no subscription that was answered without this node.
+    if cluster.read().state.inbox_groups().is_some() {
+        let each = followed.iter().map(|(group, followed)| async move {
+            followed.reach(read_point(groups, points, GroupId::inboxes(*group)).await).await
+        });
+        join_all(each).await;
+    }
+}

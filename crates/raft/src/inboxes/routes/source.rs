@@ -1,0 +1,132 @@
+//! Where routes and read points come from: the replica here, or the group's leader. Both are asked for until they come; those
+//! who wait for them have their own bounds.
+
+use super::update::{Cursor, Update};
+use crate::{
+    config::{READ_TRY, RETRY_PAUSE, UNANSWERED_PAUSE},
+    groups::Groups,
+    payload::{self, INBOX_FORMAT_VERSION},
+    reads::read_point::{Ask, PointAnswer, ReadPoints},
+    wire,
+};
+use bytes::Bytes;
+use prost::Message as _;
+use rollcall_proto::{Kind, ReadPointReply};
+use rollcall_types::{GroupId, InboxGroup, LogIndex, NodeId};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// Longest wait of one request for a change.
+const CHANGE_WAIT: Duration = Duration::from_secs(2);
+/// What a call may take beyond its wait.
+const REPLY_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Request {
+    pub(super) cursor: Cursor,
+    /// An empty update will do, once this entry is applied.
+    pub(super) until: Option<LogIndex>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Reply {
+    Update(Update),
+    /// With the leader, if it is known.
+    Elsewhere(Option<NodeId>),
+}
+
+impl Request {
+    fn wait(&self) -> Duration {
+        if self.until.is_some() { READ_TRY } else { CHANGE_WAIT }
+    }
+}
+
+/// What is behind the cursor.
+pub(super) async fn read(groups: &Groups, group: InboxGroup, request: Request) -> Update {
+    let (id, mut pause) = (GroupId::inboxes(group), RETRY_PAUSE);
+    loop {
+        let reply = if groups.answering_inbox_replica(group).is_some() {
+            read_here(groups, group, &request).await.map(Reply::Update)
+        } else {
+            read_at_leader(groups, id, &request).await
+        };
+        match reply {
+            Some(Reply::Update(update)) => return update,
+            Some(Reply::Elsewhere(leader)) => groups.note_leader(id, leader),
+            None => groups.note_leader(id, None),
+        }
+        back_off(&mut pause).await;
+    }
+}
+
+async fn read_at_leader(groups: &Groups, group: GroupId, request: &Request) -> Option<Reply> {
+    let (to, within) = (groups.whom_to_ask(group)?, request.wait() + REPLY_WITHIN);
+    let request = payload::encode_as(INBOX_FORMAT_VERSION, request).ok()?;
+    let reply = groups.mesh().call(to, Kind::InboxRoutes as u32, group.0, 0, request.into(), within).await.ok()?;
+    let reply = payload::decode_up_to(INBOX_FORMAT_VERSION, &reply).ok()?;
+    if matches!(reply, Reply::Update(_)) {
+        groups.note_leader(group, Some(to));
+    }
+    Some(reply)
+}
+
+/// `None` when there is no replica, or it stays behind the cursor.
+async fn read_here(groups: &Groups, group: InboxGroup, request: &Request) -> Option<Update> {
+    let replica = groups.inbox_replica(group)?.replica().clone();
+    let look = || {
+        let applied = replica.read();
+        let index = applied.index();
+        (index >= request.cursor.index).then(|| Update::read(&applied.state.state, index, &request.cursor))
+    };
+    let is_due =
+        |update: &Update| !update.is_empty() || request.until.is_some_and(|until| update.changes.through >= until);
+    let (mut position, deadline) = (replica.watch(), Instant::now() + request.wait());
+    loop {
+        let update = look();
+        if update.as_ref().is_some_and(is_due) || timeout_at(deadline, position.changed()).await.is_err() {
+            return update;
+        }
+    }
+}
+
+pub(super) async fn answer_peer(groups: &Groups, group: InboxGroup, request: &[u8]) -> Result<Bytes, String> {
+    let request = payload::decode_up_to(INBOX_FORMAT_VERSION, request).map_err(|e| e.to_string())?;
+    let leader = groups.handle(GroupId::inboxes(group)).and_then(|handle| handle.leader());
+    let reply = if leader == Some(groups.me()) {
+        read_here(groups, group, &request).await.map_or(Reply::Elsewhere(None), Reply::Update)
+    } else {
+        Reply::Elsewhere(leader)
+    };
+    payload::encode_as(INBOX_FORMAT_VERSION, &reply).map(Bytes::from).map_err(|e| e.to_string())
+}
+
+/// A read point that is taken after this call began.
+pub(super) async fn read_point(groups: &Groups, points: &ReadPoints, group: GroupId) -> LogIndex {
+    let mut pause = RETRY_PAUSE;
+    loop {
+        match ask_for_point(groups, points, group).await {
+            Some(PointAnswer::Point { index, .. }) => return LogIndex(index),
+            Some(PointAnswer::Elsewhere(leader)) => groups.note_leader(group, Some(leader)),
+            Some(PointAnswer::Unavailable) | None => groups.note_leader(group, None),
+        }
+        back_off(&mut pause).await;
+    }
+}
+
+async fn ask_for_point(groups: &Groups, points: &ReadPoints, group: GroupId) -> Option<PointAnswer> {
+    let to = groups.whom_to_ask(group)?;
+    let saved_term = groups.handle(group).filter(|handle| handle.votes()).map(|handle| handle.saved_term());
+    let asks = [Ask { group, saved_term }];
+    if to == groups.me() {
+        return points.answer(to, &asks, READ_TRY).await.pop();
+    }
+    let request = Bytes::from(wire::read_point_request(&asks).encode_to_vec());
+    let reply = groups.mesh().call(to, Kind::ReadPoint as u32, 0, 0, request, READ_TRY).await.ok()?;
+    wire::point_answers(&asks, &ReadPointReply::decode(reply).ok()?).pop()
+}
+
+async fn back_off(pause: &mut Duration) {
+    sleep(*pause).await;
+    *pause = UNANSWERED_PAUSE.min(*pause * 2);
+}
