@@ -11,8 +11,8 @@ use crate::{
         follower::{self, FeedSink},
     },
     groups::{
-        Groups, Topology, group::GroupError, hosting::Hosting, housekeeping, inbox_hosting, leadership,
-        stores::AnyStores,
+        Groups, Topology, group::GroupError, hosted::HostedInboxes, hosting::Hosting, housekeeping, inbox_hosting,
+        leadership, stores::AnyStores,
     },
     inboxes::routes::InboxRoutes,
     metrics::Metrics,
@@ -40,10 +40,15 @@ use rollcall_proto::{
 };
 use rollcall_types::{ClientId, GroupId, NodeId, PartitionId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Most ids in one status request of a peer.
 const STATUS_IDS_MAX: usize = 4096;
+
+/// Most snapshots of inbox groups that are received at once. Each may take minutes, so they are fewer than the mesh allows:
+/// a partition's must still get through.
+const PULLS_MAX: usize = 3;
 
 /// Everything replicated on this node.
 pub struct Replication {
@@ -59,6 +64,7 @@ pub struct Replication {
     states: StateReads,
     restore: RestoreClient,
     hosting: Arc<Hosting>,
+    pulls: Semaphore,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -128,6 +134,7 @@ impl Replication {
                 states,
                 restore,
                 hosting,
+                pulls: Semaphore::new(PULLS_MAX),
                 tasks,
                 stop,
             }))
@@ -266,6 +273,12 @@ impl Replication {
                 Kind::State => self.states.answer_peer(call.from, call.group, &call.payload).await,
                 Kind::Restore => written(&self.restore.answer_peer(call.group, &forwarded(call.payload)?).await?),
                 Kind::ClusterPropose => written(&self.cluster.answer_peer(&forwarded(call.payload)?).await?),
+                Kind::InboxPull => self
+                    .inboxes_here(call.group)?
+                    .messages()
+                    .answer_pull(&call.payload)
+                    .await
+                    .map_err(|e| e.to_string()),
                 Kind::InboxRoutes | Kind::InboxRoutesKnown => self.inbox_routes.answer_peer(kind, &call).await,
                 Kind::ReadFeed => {
                     let partition = GroupId(call.group).as_partition().ok_or("the cluster group has no feed")?;
@@ -292,7 +305,12 @@ impl Replication {
             if let Some(taken) = self.states.take(head, data.clone()) {
                 return taken;
             }
-            self.handle(group)?.receive_snapshot(head, data).await
+            if GroupId(group).as_inboxes().is_none() {
+                return self.handle(group)?.receive_snapshot(head, data).await;
+            }
+            let hosted = self.inboxes_here(group)?;
+            let _turn = self.pulls.try_acquire().map_err(|_| "other inbox groups are pulling their messages")?;
+            hosted.messages().receive_snapshot(hosted.handle(), &**self.groups.mesh(), head, data).await
         })
     }
 
@@ -325,6 +343,11 @@ impl Replication {
             })
             .collect();
         Ok(StatusReply { answers })
+    }
+
+    fn inboxes_here(&self, group: u32) -> Result<Arc<HostedInboxes>, String> {
+        let hosted = GroupId(group).as_inboxes().and_then(|group| self.groups.inbox_replica(group));
+        hosted.ok_or_else(|| format!("group {group} has no replica here"))
     }
 
     fn handle(&self, group: u32) -> Result<Arc<crate::groups::group::GroupHandle>, String> {

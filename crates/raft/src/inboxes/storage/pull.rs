@@ -4,7 +4,7 @@
 //! What was pulled stays when an attempt ends early, and the next attempt asks only for the rest.
 
 use crate::{
-    groups::network::SnapshotHead,
+    groups::{group::GroupHandle, network::SnapshotHead},
     inboxes::storage::{excerpt::Excerpt, messages::MessageStore, state::Inboxes},
     payload::{self, INBOX_FORMAT_VERSION},
     replica::{Replicated as _, machine::beside},
@@ -77,8 +77,22 @@ pub(crate) async fn fetch_from(
 }
 
 impl MessageStore {
+    /// [`GroupHandle::receive_snapshot`] for an inbox group.
+    pub(crate) async fn receive_snapshot(
+        &self,
+        handle: &GroupHandle,
+        mesh: &dyn PeerLinks,
+        head: &[u8],
+        data: Bytes,
+    ) -> Result<Bytes, String> {
+        self.pull(mesh, handle.id, head, data.clone())
+            .await
+            .map_err(|error| format!("pulling messages failed: {error}"))?;
+        handle.receive_snapshot(head, data).await
+    }
+
     /// Makes all messages durable here that a snapshot names and its sender still needs.
-    pub(crate) async fn pull(&self, mesh: &dyn PeerLinks, group: GroupId, head: &[u8], data: Bytes) -> io::Result<()> {
+    async fn pull(&self, mesh: &dyn PeerLinks, group: GroupId, head: &[u8], data: Bytes) -> io::Result<()> {
         let head: SnapshotHead = payload::decode(head).map_err(io::Error::other)?;
         let sender = NodeId(head.vote.leader_id.voted_for);
         let snapshot = LogIndex(head.last_log_id.map_or(0, |last| last.index));

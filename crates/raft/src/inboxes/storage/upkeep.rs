@@ -73,7 +73,7 @@ pub(super) fn release_unneeded(messages: &MessageStore) {
 
 /// How far the purged entries are looked at.
 #[derive(Default)]
-pub(super) struct Sweep {
+struct Sweep {
     /// No entry from here on was looked at yet.
     unseen: u64,
     /// Where the round through the others goes on.
@@ -84,7 +84,7 @@ pub(super) struct Sweep {
 
 impl Sweep {
     /// Looks at all entries that were purged since the last call, and at some of the older ones.
-    pub(super) async fn advance(&mut self, messages: &MessageStore) -> io::Result<()> {
+    async fn advance(&mut self, messages: &MessageStore) -> io::Result<()> {
         let applied = messages.replica.position().index;
         if self.round.is_none() && self.round_applied != applied {
             (self.round, self.round_applied) = (Some(0), applied);
