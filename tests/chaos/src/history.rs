@@ -1,6 +1,7 @@
 //! What is written down: one line of JSON for each operation and each fault, on one monotonic clock of the driving
 //! process. What does not belong here: any judgement of it.
 
+use rollcall_test_cluster::mqtt::Delivered;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -88,17 +89,34 @@ pub struct Operation {
     /// The shared group that a SUBSCRIBE, or an arrival, is of: its members share all messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
+    /// The client's session outlives its connections.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub persistent: bool,
+    /// What the CONNACK of such a client said.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session_present: Option<bool>,
 }
 
 /// A message, as both its ends name it. A publisher publishes at one QoS to one topic, each number once.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MessageLine {
-    /// The client id of the publisher, which has one connection only.
+    /// The client id of the publisher.
     pub publisher: String,
     /// Its number with this publisher.
     pub number: u64,
     /// The QoS of the packet.
     pub qos: u8,
+}
+
+impl MessageLine {
+    /// A message that came under this prefix and its publisher's client id.
+    pub(crate) fn of(message: &Delivered, topics: &str) -> Self {
+        MessageLine {
+            publisher: message.topic.strip_prefix(topics).unwrap_or(&message.topic).to_owned(),
+            number: String::from_utf8_lossy(&message.payload).parse().unwrap_or(u64::MAX),
+            qos: message.qos,
+        }
+    }
 }
 
 /// One fault and the time it lasted.
@@ -199,6 +217,8 @@ mod tests {
             reason: None,
             message: None,
             group: None,
+            persistent: false,
+            session_present: None,
         };
         let line = serde_json::to_string(&operation).unwrap();
         assert_eq!(

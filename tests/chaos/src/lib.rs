@@ -16,6 +16,7 @@ pub mod history;
 pub mod membership;
 mod messengers;
 pub mod packets;
+mod persistent;
 mod readers;
 pub mod run;
 pub mod system;

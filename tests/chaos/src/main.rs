@@ -33,9 +33,10 @@ const MUTANT_VARIABLE: &str = "ROLLCALL_MUTANT";
 /// The Debian packages of the tools.
 const PACKAGES: &str = "util-linux iproute2 nftables iptables strace e2fsprogs mount python3 libfaketime";
 /// The mutants, each with the cell that must catch it.
-const MUTANTS: [(&str, &str); 6] = [
+const MUTANTS: [(&str, &str); 7] = [
     ("local_reads", "isolate-follower"),
     ("no_sync", "power-loss"),
+    ("publish_acknowledged_before_commit", "isolate-follower"),
     ("vote_not_saved", "kill-all"),
     ("read_point_reused", "isolate-leader"),
     ("lease_without_bound", "isolate-follower"),

@@ -242,10 +242,6 @@ fn received(holder: &Holder<'_>, held: &Held, group: Option<&str>, packet: &Pack
     line.outcome = Outcome::Ok;
     line.connection = Some(held.number);
     line.group = group.map(str::to_owned);
-    line.message = Some(MessageLine {
-        publisher: message.topic.strip_prefix(TOPICS).unwrap_or(&message.topic).to_owned(),
-        number: String::from_utf8_lossy(&message.payload).parse().unwrap_or(u64::MAX),
-        qos: message.qos,
-    });
+    line.message = Some(MessageLine::of(&message, TOPICS));
     shared.recorder.operation(line);
 }

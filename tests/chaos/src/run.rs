@@ -32,6 +32,8 @@ const ELECTION_AND_SLACK: Duration = Duration::from_secs(3);
 const MESSAGE_WITHIN: Duration = Duration::from_secs(3);
 /// From an acknowledgement to the first byte for the chosen member of a group, which is idle as a rule.
 const BEGUN_WITHIN: Duration = Duration::from_millis(100);
+/// More than a cell publishes: a full inbox may drop, and no check excuses that.
+const QUEUE_MESSAGES: u32 = 100_000;
 
 /// What became of a cell.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -86,7 +88,7 @@ pub fn run(
     per_second_min: u64,
     logs: &Path,
 ) -> (Vec<Operation>, Vec<Fault>, Report) {
-    let options = Options::default();
+    let options = Options { limits: &[("client_queue_messages", QUEUE_MESSAGES)], ..Options::default() };
     let recorder = Arc::new(Recorder::new(began));
     let (mut ready_ms, mut disks) = (None, BTreeMap::new());
     let whole = catch_unwind(AssertUnwindSafe(|| {

@@ -1,14 +1,15 @@
 //! The clients of a cell, and among them the holders, who connect, hold, displace and end connections. Everything they do
 //! and see is written down. What does not belong here: those who only ask (`readers`), those who publish and subscribe
-//! (`messengers`), faults, and any judgement.
+//! (`messengers`, `persistent`), faults, and any judgement.
 
 use crate::history::{Nanos, Op, Operation, Outcome, Recorder};
 use crate::messengers::{self, LISTENERS, MEMBERS, PUBLISHERS};
+use crate::persistent;
 use crate::readers::read;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rollcall_test_cluster::deadline;
-use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind};
+use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, kind};
 use rollcall_test_cluster::{config::Addresses, mqtt::user_connect};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
@@ -41,6 +42,8 @@ pub(crate) const RUN: u8 = 0;
 pub(crate) const SETTLE: u8 = 1;
 /// End what is held.
 pub(crate) const FINISH: u8 = 2;
+
+type Worker = fn(&Shared, usize, StdRng);
 
 /// What the workers of a cell share.
 pub struct Shared {
@@ -78,18 +81,23 @@ impl Workload {
             settled: AtomicUsize::new(0),
             connections: AtomicU64::new(1),
         });
-        let spawn = |worker: usize, body: fn(&Shared, usize, StdRng)| {
+        let spawn = |worker: usize, body: Worker| {
             let shared = Arc::clone(&shared);
             let random = StdRng::seed_from_u64(seed.wrapping_mul(31).wrapping_add(worker as u64));
             std::thread::spawn(move || body(&shared, worker, random))
         };
         let holders = (0..HOLDERS).map(|worker| spawn(worker, hold)).collect();
         let readers = (HOLDERS..LAST_READER).map(|worker| spawn(worker, read)).collect();
-        let listeners = (0..LISTENERS).map(|number| spawn(LAST_READER + 1 + number, messengers::listen));
-        let publishers = (0..PUBLISHERS).map(|number| spawn(LAST_READER + 1 + LISTENERS + number, messengers::publish));
-        let first_member = LAST_READER + 1 + LISTENERS + PUBLISHERS;
-        let members = (0..MEMBERS).map(|number| spawn(first_member + number, messengers::serve));
-        let messengers = listeners.chain(publishers).chain(members).collect();
+        let roles: [(Worker, usize); 6] = [
+            (messengers::listen, LISTENERS),
+            (messengers::publish, PUBLISHERS),
+            (messengers::serve, MEMBERS),
+            (persistent::listen, persistent::LISTENERS),
+            (persistent::roam, 1),
+            (persistent::publish, persistent::PUBLISHERS),
+        ];
+        let bodies = roles.into_iter().flat_map(|(body, count)| std::iter::repeat_n(body, count));
+        let messengers = bodies.zip(LAST_READER + 1..).map(|(body, worker)| spawn(worker, body)).collect();
         Workload { shared, holders, readers, messengers }
     }
 
@@ -176,6 +184,8 @@ impl Shared {
             reason: None,
             message: None,
             group: None,
+            persistent: false,
+            session_present: None,
         }
     }
 }
@@ -285,11 +295,17 @@ pub(crate) struct Holder<'a> {
 impl Holder<'_> {
     /// Connects. A CONNECT that reached nobody is refused and has no number; one without CONNACK is followed by its drop.
     pub(crate) fn connect(&self, key: &str, node: usize, newer: bool) -> Option<Held> {
+        self.connect_as(user_connect(if newer { Version::V5 } else { Version::V311 }, key), node)
+    }
+
+    /// The same with this CONNECT.
+    pub(crate) fn connect_as(&self, connect: Connect, node: usize) -> Option<Held> {
         let now = || self.shared.recorder.now();
-        let version = if newer { Version::V5 } else { Version::V311 };
+        let key = &connect.client_id();
         let start = now();
         let mut line = self.shared.line(self.worker, Op::Connect, key, node, start);
-        let mut connection = match Connection::open(self.shared.nodes[node].1.mqtt, version) {
+        line.persistent = !connect.clean;
+        let mut connection = match Connection::open(self.shared.nodes[node].1.mqtt, connect.version) {
             Ok(connection) => connection,
             Err(error) => {
                 line.outcome = Outcome::Refused;
@@ -301,10 +317,11 @@ impl Holder<'_> {
         };
         let number = self.shared.connections.fetch_add(1, Ordering::SeqCst);
         line.connection = Some(number);
-        let sent = connection.send(&user_connect(version, key).keep_alive(KEEP_ALIVE_S).bytes());
+        let sent = connection.send(&connect.keep_alive(KEEP_ALIVE_S).bytes());
         let arrival = sent.map(|()| connection.next(CONNACK_WITHIN));
         match arrival {
             Ok(Arrival::Packet(packet)) if packet.kind() == kind::CONNACK && packet.body.get(1) == Some(&0) => {
+                line.session_present = line.persistent.then(|| packet.body[0] == 1);
                 line.outcome = Outcome::Ok;
                 line.end_ns = Some(now());
                 self.shared.recorder.operation(line);

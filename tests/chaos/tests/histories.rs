@@ -34,6 +34,8 @@ impl History {
             reason: None,
             message: None,
             group: None,
+            persistent: false,
+            session_present: None,
         });
         let last = self.0.len() - 1;
         &mut self.0[last]
@@ -547,4 +549,48 @@ fn a_member_gets_qos_2_once_and_nothing_that_nobody_published() {
     let mut history = shared(1);
     history.arrives("o", 5, 1, 3_600);
     assert_rejected_only(&history, "message_invented");
+}
+
+/// The same four messages between persistent sessions. The listener's connection ends at once, and the last message comes
+/// over its next one, much later.
+fn kept(qos: u8) -> History {
+    let mut history = messages(qos).without(|line| is_arrival(line, 4) || line.outcome == Outcome::Unknown);
+    history.message(Op::Publish, "p", 3, qos, 3_300, Some(3_350));
+    history.ended(Op::HoldEnd, "l", "n2", 1, 3_400);
+    history.connect("l", "n3", 2, 20_000, 20_100);
+    history.message(Op::Receive, "l", 4, qos, 20_200, Some(20_200)).connection = Some(2);
+    for line in history.0.iter_mut().filter(|line| line.key == "l" || line.key == "p") {
+        line.persistent = true;
+        line.session_present = (line.op == Op::Connect).then_some(line.connection == Some(2));
+    }
+    history
+}
+
+#[test]
+fn the_end_of_its_connection_excuses_no_loss_of_a_persistent_session() {
+    for qos in [1, 2] {
+        assert_eq!(rejections(&kept(qos)), BTreeSet::new());
+        assert_rejected_only(&kept(qos).without(|line| is_arrival(line, 4)), "kept_message_lost");
+    }
+    let mut forgotten = kept(1);
+    forgotten.0.iter_mut().for_each(|line| line.session_present = Some(false));
+    assert_rejected_only(&forgotten, "session_lost");
+}
+
+#[test]
+fn doubles_and_order_count_over_all_connections_of_a_persistent_session() {
+    let late = kept(1).without(|line| is_arrival(line, 2));
+    for (mut history, qos, check) in [(kept(2), 2, "message_doubled"), (late, 1, "message_overtaken")] {
+        let line = history.message(Op::Receive, "l", 2, qos, 20_150, Some(20_150));
+        (line.persistent, line.connection) = (true, Some(2));
+        assert_rejected_only(&history, check);
+    }
+}
+
+#[test]
+fn persistent_sessions_that_are_not_served_are_rejected() {
+    let mut history = kept(1);
+    history.message(Op::Publish, "p", 5, 1, 3_500, None).persistent = true;
+    assert_rejected_only(&history, "publish_unanswered");
+    assert_rejected_only(&kept(1).without(|line| line.op == Op::Subscribe), "nothing_kept");
 }

@@ -1,6 +1,6 @@
 //! Messages against the sessions that wanted them: what was acknowledged is there, what is to come once comes once, and
-//! nothing of one publisher is overtaken. What does not belong here: members of a shared group (`shared`); sessions that ended soon after a message; what was
-//! still on its way to them is nobody's loss today, since a session ends with its node or connection.
+//! nothing of one publisher is overtaken. What does not belong here: members of a shared group (`shared`);
+//! persistent sessions (`persistent`). These sessions are clean: each ends with its connection, and is owed nothing afterwards.
 
 use super::connections::Connection;
 use super::held::healed_after;
@@ -11,13 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// One message: its publisher and its number.
 pub(super) type Message<'a> = (&'a str, u64);
 
+/// A message, the QoS it came at, and when.
+pub(super) type Arrival<'a> = (Message<'a>, u8, Nanos);
+
 /// A connection that subscribed to everything.
 pub(super) struct Session<'a> {
     pub(super) connection: &'a Connection,
     /// SUBACK received.
     pub(super) subscribed: Nanos,
-    /// What came, in order, with the QoS it came at.
-    pub(super) received: Vec<(Message<'a>, u8, Nanos)>,
+    /// What came, in order.
+    pub(super) received: Vec<Arrival<'a>>,
 }
 
 /// All that can be told from publishes and arrivals.
@@ -32,18 +35,19 @@ pub fn check(
     let mut found = Vec::new();
     for session in sessions(operations, connections, None) {
         found.extend(lost(&session, &published, faults, bounds));
-        found.extend(doubled(&session));
-        found.extend(overtaken(&session));
-        found.extend(invented(&session, &published));
+        found.extend(doubled(&session.connection.key, &session.received));
+        found.extend(overtaken(&session.connection.key, &session.received));
+        found.extend(invented(&session.connection.key, &session.received, &published));
     }
     found
 }
 
 pub(super) fn messages(operations: &[Operation], op: Op) -> impl Iterator<Item = (Message<'_>, &Operation)> {
-    operations
-        .iter()
-        .filter(move |line| line.op == op)
-        .filter_map(|line| line.message.as_ref().map(|message| ((message.publisher.as_str(), message.number), line)))
+    operations.iter().filter(move |line| line.op == op && !line.persistent).filter_map(named)
+}
+
+pub(super) fn named(line: &Operation) -> Option<(Message<'_>, &Operation)> {
+    line.message.as_ref().map(|message| ((message.publisher.as_str(), message.number), line))
 }
 
 /// Those that subscribed for themselves, or those of a group, with what came to them.
@@ -54,7 +58,7 @@ pub(super) fn sessions<'a>(
 ) -> Vec<Session<'a>> {
     let mut sessions: BTreeMap<(&str, Option<u64>), Session<'a>> = BTreeMap::new();
     let subscribed = operations.iter().filter(|line| line.op == Op::Subscribe && line.outcome == Outcome::Ok);
-    let subscribed = subscribed.filter(|line| line.group.as_deref() == group);
+    let subscribed = subscribed.filter(|line| line.group.as_deref() == group && !line.persistent);
     for line in subscribed {
         let of_key = connections.get(&line.key).map_or(&[][..], Vec::as_slice);
         let connection = of_key.iter().find(|connection| Some(connection.number) == line.connection);
@@ -113,40 +117,44 @@ pub(super) fn qos_of(line: &Operation) -> String {
 }
 
 /// QoS 2, and came twice.
-pub(super) fn doubled(session: &Session<'_>) -> Vec<Anomaly> {
+pub(super) fn doubled(key: &str, received: &[Arrival<'_>]) -> Vec<Anomaly> {
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
-    for (message, qos, at) in &session.received {
+    for (message, qos, at) in received {
         if *qos == 2 && !seen.insert(message) {
             let what = format!("number {} of {} came again at {at} ns", message.1, message.0);
-            found.push(anomaly(Invariant::ExactlyOnceIsNotTwice, "message_doubled", &session.connection.key, what));
+            found.push(anomaly(Invariant::ExactlyOnceIsNotTwice, "message_doubled", key, what));
         }
     }
     found
 }
 
 /// Came for the first time after a later one of the same publisher, which publishes at one QoS to one topic.
-fn overtaken(session: &Session<'_>) -> Vec<Anomaly> {
+pub(super) fn overtaken(key: &str, received: &[Arrival<'_>]) -> Vec<Anomaly> {
     let mut seen: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     let mut found = Vec::new();
-    for ((publisher, number), _, at) in &session.received {
+    for ((publisher, number), _, at) in received {
         let numbers = seen.entry(publisher).or_default();
         let latest = numbers.last().copied();
         if numbers.insert(*number) && latest > Some(*number) {
             let what = format!("number {number} of {publisher} came at {at} ns, after {latest:?}");
-            found.push(anomaly(Invariant::PublishersOrderIsKept, "message_overtaken", &session.connection.key, what));
+            found.push(anomaly(Invariant::PublishersOrderIsKept, "message_overtaken", key, what));
         }
     }
     found
 }
 
 /// Came, and nobody had published it by then.
-pub(super) fn invented(session: &Session<'_>, published: &BTreeMap<Message<'_>, &Operation>) -> Vec<Anomaly> {
+pub(super) fn invented(
+    key: &str,
+    received: &[Arrival<'_>],
+    published: &BTreeMap<Message<'_>, &Operation>,
+) -> Vec<Anomaly> {
     let mut found = Vec::new();
-    for (message, _, at) in &session.received {
+    for (message, _, at) in received {
         if published.get(message).is_none_or(|line| line.start_ns > *at) {
             let what = format!("number {} of {} came at {at} ns; nobody had published it", message.1, message.0);
-            found.push(anomaly(Invariant::ExactlyOnceIsNotTwice, "message_invented", &session.connection.key, what));
+            found.push(anomaly(Invariant::ExactlyOnceIsNotTwice, "message_invented", key, what));
         }
     }
     found

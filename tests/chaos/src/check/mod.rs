@@ -7,6 +7,7 @@ pub mod connections;
 pub mod held;
 pub mod logged;
 pub mod messages;
+pub mod persistent;
 pub mod positions;
 pub mod register;
 pub mod settled;
@@ -33,7 +34,7 @@ pub enum Invariant {
     ReadsAreLinearizable,
     /// After healing, all nodes answer, and alike.
     MajorityServes,
-    /// What was acknowledged reaches every session that lives.
+    /// What was acknowledged reaches every persistent session, and every other whose connection lasts.
     AcknowledgedPublishIsNotLost,
     /// QoS 2 comes once, and nothing comes that nobody sent.
     ExactlyOnceIsNotTwice,
@@ -79,6 +80,7 @@ pub fn all(operations: &[Operation], faults: &[Fault], bounds: Bounds) -> Vec<An
     found.extend(held::two_alive(&connections, faults, bounds));
     found.extend(settled::check(operations, &connections, faults));
     found.extend(messages::check(operations, &connections, faults, bounds));
+    found.extend(persistent::check(operations, faults));
     found.extend(shared::check(operations, &connections, faults, bounds));
     found
 }

@@ -26,15 +26,15 @@ pub fn check(
         found.extend(lost(group, &members, &published, faults, bounds));
         found.extend(shared_twice(group, &members));
         for member in &members {
-            found.extend(doubled(member));
-            found.extend(invented(member, &published));
+            found.extend(doubled(&member.connection.key, &member.received));
+            found.extend(invented(&member.connection.key, &member.received, &published));
         }
     }
     found
 }
 
 /// Acknowledged, and came to nobody, although one member was there from before it was published until long after. Only what
-/// a member held that a fault took with its node is nobody's loss: a session ends with its node. And what was begun at QoS 2
+/// a member held that a fault took with its node is nobody's loss: its session is clean. And what was begun at QoS 2
 /// with a member that left at that moment, which nobody else may get then (MQTT-4.8.2-5).
 fn lost(
     group: &str,

@@ -1,0 +1,199 @@
+//! Publishers and subscribers with persistent sessions. Each keeps its client id for the whole cell, goes to any node when its
+//! connection ends, and resumes its handshakes there (MQTT 5.0, 4.4). What does not belong here: faults, and any judgement.
+
+use crate::history::{MessageLine, Op, Operation, Outcome};
+use crate::workload::{FINISH, Held, Holder, RUN, Shared, wait};
+use rand::Rng;
+use rand::rngs::StdRng;
+use rollcall_test_cluster::mqtt::{Arrival, Packet, Publish, Version, kind, packet, subscribe, user_connect};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// One of QoS 1 and one of QoS 2 begins at each of three nodes.
+pub(crate) const PUBLISHERS: usize = 6;
+/// One begins at each node.
+pub(crate) const LISTENERS: usize = 3;
+/// How long one that roams stays, in milliseconds.
+const STAYS_MS: std::ops::Range<u64> = 500..3_000;
+const PUBLISH_EVERY: Duration = Duration::from_millis(200);
+/// Unfinished handshakes of one publisher.
+const UNDER_WAY_MAX: usize = 8;
+const PING_EVERY: Duration = Duration::from_millis(500);
+/// A client gives up a connection that has been silent for so long.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+const CONNECT_AGAIN_AFTER: Duration = Duration::from_millis(250);
+/// How long to wait for a packet before looking at anything else.
+const LOOK: Duration = Duration::from_millis(20);
+/// Apart from those of `messengers`, whose acknowledgements are to wait for no commit.
+const TOPICS: &str = "kept/";
+
+/// The client's side of a session. An error is the end of the connection.
+trait Session {
+    fn resume(&mut self, holder: &Holder<'_>, held: &mut Held) -> Result<(), String>;
+    /// Notes the packet, if one came, and sends what is due. The caller answers the packet.
+    fn step(&mut self, holder: &Holder<'_>, held: &mut Held, packet: Option<&Packet>) -> Result<(), String>;
+}
+
+/// Publishes until the cell comes to rest, and each message until it is acknowledged.
+pub(crate) fn publish(shared: &Shared, worker: usize, random: StdRng) {
+    let mut publisher = Publisher {
+        qos: if worker.is_multiple_of(2) { 1 } else { 2 },
+        number: 0,
+        published: Instant::now(),
+        unacknowledged: BTreeMap::new(),
+        uncompleted: BTreeSet::new(),
+    };
+    live(&Holder { shared, worker }, &mut publisher, false, random);
+    publisher.unacknowledged.into_values().for_each(|line| shared.recorder.operation(line));
+}
+
+/// Subscribes once, and listens until the cell is over.
+pub(crate) fn listen(shared: &Shared, worker: usize, random: StdRng) {
+    live(&Holder { shared, worker }, &mut Subscriber::default(), false, random);
+}
+
+/// The same, and leaves without a word again and again.
+pub(crate) fn roam(shared: &Shared, worker: usize, random: StdRng) {
+    live(&Holder { shared, worker }, &mut Subscriber::default(), true, random);
+}
+
+fn live(holder: &Holder<'_>, session: &mut impl Session, roams: bool, mut random: StdRng) {
+    let shared = holder.shared;
+    let version = if random.random() { Version::V5 } else { Version::V311 };
+    let connect = user_connect(version, &format!("{}-k{}", shared.cell, holder.worker)).lasting(false);
+    let mut node = holder.worker % shared.node_count();
+    while shared.phase() != FINISH {
+        if let Some(mut held) = holder.connect_as(connect.clone(), node) {
+            let leaves = roams.then(|| Instant::now() + Duration::from_millis(random.random_range(STAYS_MS)));
+            match converse(holder, &mut held, session, leaves) {
+                Ok(()) => holder.close(held, Op::Drop),
+                Err(reason) => holder.over(&held, &reason),
+            }
+        }
+        node = random.random_range(0..shared.node_count());
+        wait(CONNECT_AGAIN_AFTER);
+    }
+}
+
+/// One connection, until the client has had enough of it.
+fn converse(
+    holder: &Holder<'_>,
+    held: &mut Held,
+    session: &mut impl Session,
+    leaves: Option<Instant>,
+) -> Result<(), String> {
+    session.resume(holder, held)?;
+    let (mut pinged, mut heard) = (Instant::now(), Instant::now());
+    loop {
+        let phase = holder.shared.phase();
+        let is_time = phase == RUN && leaves.is_some_and(|leaves| Instant::now() >= leaves);
+        if phase == FINISH || is_time || heard.elapsed() > SILENCE_MAX {
+            return Ok(());
+        }
+        if pinged.elapsed() >= PING_EVERY {
+            pinged = Instant::now();
+            held.connection.send(&packet(0xc0, &[]))?;
+        }
+        match held.connection.next(LOOK) {
+            Arrival::Packet(packet) if packet.kind() != kind::DISCONNECT => {
+                heard = Instant::now();
+                session.step(holder, held, Some(&packet))?;
+                held.connection.answer(&packet)?;
+            }
+            Arrival::Silence => session.step(holder, held, None)?,
+            end => return Err(format!("{end:?}")),
+        }
+    }
+}
+
+fn begun(holder: &Holder<'_>, held: &Held, op: Op, message: Option<MessageLine>) -> Operation {
+    let line = holder.shared.line(holder.worker, op, &held.key, held.node, holder.shared.recorder.now());
+    Operation { connection: Some(held.number), persistent: true, message, ..line }
+}
+
+fn ended(holder: &Holder<'_>, line: Operation, code: u8) {
+    let recorder = &holder.shared.recorder;
+    let reason = (code >= 0x80).then(|| format!("{code:#04x}"));
+    let outcome = if reason.is_some() { Outcome::Refused } else { Outcome::Ok };
+    recorder.operation(Operation { end_ns: Some(recorder.now()), outcome, reason, ..line });
+}
+
+struct Publisher {
+    qos: u8,
+    /// Of the last message; also its packet identifier.
+    number: u16,
+    published: Instant,
+    /// Without PUBACK or PUBREC.
+    unacknowledged: BTreeMap<u16, Operation>,
+    /// Without PUBCOMP.
+    uncompleted: BTreeSet<u16>,
+}
+
+impl Publisher {
+    fn send(&self, held: &mut Held, number: u16, dup: bool) -> Result<(), String> {
+        let publish = Publish::new(&format!("{TOPICS}{}", held.key), number.to_string()).at(self.qos, number);
+        held.connection.send(&Publish { dup, ..publish }.bytes(held.connection.version()))
+    }
+}
+
+impl Session for Publisher {
+    fn resume(&mut self, _: &Holder<'_>, held: &mut Held) -> Result<(), String> {
+        self.uncompleted.iter().try_for_each(|id| held.connection.send(&packet(0x62, &id.to_be_bytes())))?;
+        self.unacknowledged.keys().try_for_each(|number| self.send(held, *number, true))
+    }
+
+    fn step(&mut self, holder: &Holder<'_>, held: &mut Held, packet: Option<&Packet>) -> Result<(), String> {
+        if let Some(packet) = packet
+            && let Some((id, code)) = packet.acknowledgement()
+        {
+            if packet.kind() == kind::PUBCOMP {
+                self.uncompleted.remove(&id);
+            } else if let Some(line) = self.unacknowledged.remove(&id) {
+                self.uncompleted.extend((packet.kind() == kind::PUBREC && code < 0x80).then_some(id));
+                ended(holder, line, code);
+            }
+        }
+        let has_room = self.unacknowledged.len() + self.uncompleted.len() < UNDER_WAY_MAX;
+        if holder.shared.phase() == RUN && has_room && self.published.elapsed() >= PUBLISH_EVERY {
+            (self.number, self.published) = (self.number + 1, Instant::now());
+            let message = MessageLine { publisher: held.key.clone(), number: self.number.into(), qos: self.qos };
+            self.unacknowledged.insert(self.number, begun(holder, held, Op::Publish, Some(message)));
+            self.send(held, self.number, false)?;
+        }
+        Ok(())
+    }
+}
+
+#[derive(Default)]
+struct Subscriber {
+    subscribing: Option<Operation>,
+    is_subscribed: bool,
+    /// Identifiers that await PUBREL. A PUBLISH under one of them is no new message (MQTT 5.0, 4.3.3).
+    unreleased: BTreeSet<u16>,
+}
+
+impl Session for Subscriber {
+    fn resume(&mut self, holder: &Holder<'_>, held: &mut Held) -> Result<(), String> {
+        if self.is_subscribed {
+            return Ok(());
+        }
+        self.subscribing = Some(begun(holder, held, Op::Subscribe, None));
+        held.connection.send(&subscribe(held.connection.version(), 1, &[(&format!("{TOPICS}+"), 2)]))
+    }
+
+    fn step(&mut self, holder: &Holder<'_>, held: &mut Held, packet: Option<&Packet>) -> Result<(), String> {
+        let Some(packet) = packet else { return Ok(()) };
+        if let Some(line) = self.subscribing.take_if(|_| packet.kind() == kind::SUBACK) {
+            let code = packet.body.last().copied().unwrap_or(u8::MAX);
+            self.is_subscribed = code < 0x80;
+            ended(holder, line, code);
+        } else if packet.kind() == kind::PUBREL {
+            self.unreleased.remove(&packet.id());
+        } else if let Some(message) = packet.delivered(held.connection.version())
+            && message.packet_id.filter(|_| message.qos == 2).is_none_or(|id| self.unreleased.insert(id))
+        {
+            ended(holder, begun(holder, held, Op::Receive, Some(MessageLine::of(&message, TOPICS))), 0);
+        }
+        Ok(())
+    }
+}
