@@ -7,7 +7,7 @@ use crate::breakage::Breakage::{Doubles, Ignores, IgnoresWith, MisreadsAt, Silen
 use crate::client::Client;
 use crate::statement::{Statement, v3, v5};
 use crate::world::World;
-use rollcall_client::mqtt::{PINGREQ, Publish, acknowledge, kind, packet, unsubscribe};
+use rollcall_client::mqtt::{Publish, acknowledge, kind, packet, unsubscribe};
 use std::collections::BTreeSet;
 
 const DUP: u8 = 0x08;
@@ -134,8 +134,8 @@ fn released_again(world: &World) -> Outcome {
     let mut subscriber = lasting(world, 2)?;
     send(world, &["x"], 2)?;
     let message = subscriber.message_of("x")?;
-    subscriber.send(&[acknowledge(0x50, message.id), PINGREQ.to_vec()].concat());
-    subscriber.until(kind::PINGRESP)?;
+    subscriber.send(&acknowledge(0x50, message.id));
+    subscriber.expect(kind::PUBREL)?;
     subscriber.vanish();
     let mut subscriber = back(world)?;
     let again = subscriber.expect(kind::PUBREL)?;
@@ -191,7 +191,8 @@ fn refused(world: &World) -> Outcome {
     subscriber.send(&refusal(0x40, one.id));
     subscriber.send(&refusal(0x50, other.id));
     subscriber.is_alive()?;
-    subscriber.vanish();
+    // Only the close after DISCONNECT tells a client that its last acknowledgements are committed.
+    subscriber.leave()?;
     let mut subscriber = back(world)?;
     send(world, &["new"], 1)?;
     subscriber.message_of("new").map(drop)
