@@ -67,6 +67,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Bench(BenchCommand::Connect(arguments)) => bench::connect::run(&arguments),
         Command::Bench(BenchCommand::Publish(arguments)) => bench::publish::run(&arguments),
         Command::Bench(BenchCommand::Storm(arguments)) => bench::storm::run(&arguments),
+        Command::Bench(BenchCommand::Sessions(arguments)) => bench::sessions::run(&arguments),
         Command::Config(ConfigCommand::Check(arguments)) => configuration::check(&arguments),
         Command::Config(ConfigCommand::Show(arguments)) => configuration::show(&arguments),
         Command::Completions(arguments) => completions::print(arguments.shell),

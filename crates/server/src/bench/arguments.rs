@@ -2,6 +2,7 @@
 
 use crate::account::AccountArguments;
 use clap::{Args, Subcommand, ValueEnum};
+use serde::Serialize;
 use std::num::NonZeroU32;
 
 #[derive(Subcommand, Debug)]
@@ -17,6 +18,25 @@ pub(crate) enum BenchCommand {
     /// Clients connect and are held; then they are reset, all in one moment, and connect again. Who is refused because the
     /// broker is busy, or not answered, tries again after a pause. Ends with 1 when not all are back in time.
     Storm(BenchStormArguments),
+    /// Make persistent sessions, queue messages for them while they are away, or resume them.
+    ///
+    /// Run the steps in their order, with the same ids. Clients speak MQTT 3.1.1 at QoS 1. Ends with 1 when a session's step
+    /// fails or is not done in time.
+    Sessions(BenchSessionsArguments),
+}
+
+/// What happens to each session.
+#[derive(Clone, Copy, Debug, ValueEnum, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Step {
+    /// Its client subscribes to `bench/ID` and leaves.
+    Subscribe,
+    /// Numbered messages are published to that topic.
+    Queue,
+    /// Its client comes back, gets each of them once and in order, and leaves.
+    Resume,
+    /// Its client connects with a clean session and leaves.
+    Delete,
 }
 
 /// Who sends to whom.
@@ -146,6 +166,9 @@ pub(crate) struct BenchPublishArguments {
     /// QoS of publishes and subscriptions.
     #[arg(long, value_name = "QOS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
     pub(crate) qos: u8,
+    /// Give publishers and subscribers persistent sessions, which are deleted afterwards.
+    #[arg(long)]
+    pub(crate) persistent: bool,
     /// Bytes of each payload, at least 12.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     pub(crate) payload_bytes: u32,
@@ -219,12 +242,50 @@ pub(crate) struct BenchStormArguments {
     pub(crate) measured: MeasuredArguments,
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct BenchSessionsArguments {
+    /// What happens to each session.
+    #[arg(value_enum)]
+    pub(crate) step: Step,
+    /// Broker addresses; connections are spread over them, and go to the next where one cannot serve.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:1883")]
+    pub(crate) target: Vec<String>,
+    /// How many sessions there are.
+    #[arg(long, value_name = "N", default_value = "1000")]
+    pub(crate) count: NonZeroU32,
+    /// How many are worked on at the same time.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=2_000))]
+    pub(crate) inflight: u32,
+    /// Messages for each session.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) messages: u16,
+    /// Bytes of each payload, at least 2.
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(2..=65_536))]
+    pub(crate) payload_bytes: u32,
+    /// How long the step may take for one session, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
+    pub(crate) timeout_ms: u64,
+    /// MQTT user name.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) username: Option<String>,
+    /// MQTT password.
+    #[arg(long, value_name = "PASSWORD", env = "ROLLCALL_PASSWORD", hide_env_values = true)]
+    pub(crate) password: Option<String>,
+    #[command(flatten)]
+    pub(crate) ids: IdArguments,
+    #[command(flatten)]
+    pub(crate) measured: MeasuredArguments,
+}
+
 /// The clients that only connect and stay.
 #[derive(Args, Debug)]
 pub(crate) struct DeviceArguments {
     /// MQTT as the clients speak it: 4 is 3.1.1.
     #[arg(long, value_name = "VERSION", default_value_t = 4, value_parser = clap::value_parser!(u8).range(4..=5))]
     pub(crate) mqtt_version: u8,
+    /// Resume or begin persistent sessions. They stay until they expire: with MQTT 5 after two minutes.
+    #[arg(long)]
+    pub(crate) persistent: bool,
     /// Keep-alive announced, in seconds; pings keep the connections open. 0 is none.
     #[arg(long, value_name = "S", default_value_t = 60)]
     pub(crate) keep_alive: u16,

@@ -16,6 +16,7 @@ pub(super) struct Devices {
     targets: Vec<SocketAddr>,
     ids: IdSpace,
     version: Version,
+    persistent: bool,
     keep_alive_s: u16,
     username: Option<String>,
     password: Option<String>,
@@ -44,6 +45,7 @@ impl Devices {
             targets: resolved,
             ids,
             version: if arguments.mqtt_version == 5 { Version::V5 } else { Version::V311 },
+            persistent: arguments.persistent,
             keep_alive_s: arguments.keep_alive,
             username: arguments.username.clone(),
             password: arguments.password.clone(),
@@ -62,6 +64,7 @@ impl Devices {
         let connect = Connect::new(self.version, &client_id)
             .keep_alive(self.keep_alive_s)
             .account(self.username.as_deref(), self.password.as_deref());
+        let connect = if self.persistent { connect.lasting(false) } else { connect };
         let deadline = Instant::now() + self.timeout;
         MqttConnection::open(target, source_of(number, target.ip()), &connect, deadline.into()).await
     }

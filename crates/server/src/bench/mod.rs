@@ -16,6 +16,7 @@ pub(crate) mod publish;
 mod report;
 mod request;
 mod runtime;
+pub(crate) mod sessions;
 mod source_address;
 pub(crate) mod status;
 pub(crate) mod storm;

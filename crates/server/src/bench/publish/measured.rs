@@ -14,6 +14,7 @@ pub(super) struct Report {
     pub(super) threads: u16,
     pub(super) clients: u32,
     pub(super) qos: u8,
+    pub(super) persistent: bool,
     pub(super) payload_bytes: u32,
     pub(super) window: u32,
     pub(super) duration_s: u32,
@@ -33,13 +34,14 @@ pub(super) struct Report {
 impl Report {
     pub(super) fn text(&self) -> String {
         let mut text = format!(
-            "{} deliveries in {} s: {:.0}/s, {} of {} at QoS {} ({})\nlatency  {}\n",
+            "{} deliveries in {} s: {:.0}/s, {} of {} at QoS {}{} ({})\nlatency  {}\n",
             self.deliveries,
             self.duration_s,
             self.deliveries_per_s,
             self.shape,
             self.clients,
             self.qos,
+            if self.persistent { ", persistent" } else { "" },
             self.mode.replace('_', " "),
             self.latency.line()
         );

@@ -28,7 +28,6 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{
-    net::TcpStream,
     sync::watch,
     task::JoinSet,
     time::{MissedTickBehavior, interval, sleep_until},
@@ -93,15 +92,18 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
         Some(target) => resolve(target).await?,
         None => to,
     };
+    // Messages that a broken run left would be taken for those of this one.
+    delete_sessions(arguments, &plan, (to, from)).await?;
+    let clean = !arguments.persistent;
     let mut subscribers = Vec::with_capacity(plan.filters.len());
     for (number, filter) in plan.filters.iter().enumerate() {
-        let mut stream = open(arguments, from, &format!("s{number}"), number as u64).await?;
+        let mut stream = open(arguments, from, &format!("s{number}"), number as u64, clean).await?.into_stream();
         tasks::subscribe(&mut stream, filter, arguments.qos).await?;
         subscribers.push(stream);
     }
     let mut publishers = Vec::with_capacity(plan.publishers as usize);
     for number in 0..plan.publishers {
-        publishers.push(open(arguments, to, &format!("p{number}"), u64::from(number)).await?);
+        publishers.push(open(arguments, to, &format!("p{number}"), u64::from(number), clean).await?.into_stream());
     }
 
     let begin = Instant::now();
@@ -135,6 +137,7 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
     while let Some(ended) = running.join_next().await {
         ended.map_err(|error| Failure::new(format!("a connection's task failed: {error}")))??;
     }
+    delete_sessions(arguments, &plan, (to, from)).await?;
     let measured = shared.measured();
     let each = |us: u64| if measured.deliveries == 0 { 0.0 } else { round(us as f64 / measured.deliveries as f64) };
     Ok(Report {
@@ -147,6 +150,7 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
         threads: arguments.measured.threads,
         clients: arguments.clients,
         qos: arguments.qos,
+        persistent: arguments.persistent,
         payload_bytes: arguments.payload_bytes,
         window: arguments.window,
         duration_s: arguments.duration_s,
@@ -166,22 +170,37 @@ fn paced(begin: Instant, rate: NonZeroU32, number: u32, publishers: u32) -> Sche
     Schedule::shared(begin + phase, rate, publishers)
 }
 
+/// Ends the persistent sessions of the publishers and the subscribers, each by a clean one.
+async fn delete_sessions(
+    arguments: &BenchPublishArguments,
+    plan: &Plan,
+    (to, from): (SocketAddr, SocketAddr),
+) -> Result<(), Failure> {
+    if arguments.persistent {
+        for (role, count, target) in [('p', plan.publishers.into(), to), ('s', plan.filters.len() as u64, from)] {
+            for number in 0..count {
+                open(arguments, target, &format!("{role}{number}"), number, true).await?.leave().await;
+            }
+        }
+    }
+    Ok(())
+}
+
 async fn open(
     arguments: &BenchPublishArguments,
     target: SocketAddr,
     name: &str,
     number: u64,
-) -> Result<TcpStream, Failure> {
+    clean: bool,
+) -> Result<MqttConnection, Failure> {
     let client_id = format!("{}-{name}", arguments.topic_prefix.replace('/', "-"));
     // No pings are sent: a measurement is shorter than the longest keep-alive, and idle clients cost nothing.
-    let connect = Connect::new(Version::V311, &client_id)
+    let connect = Connect { clean, ..Connect::new(Version::V311, &client_id) }
         .keep_alive(0)
         .account(arguments.username.as_deref(), arguments.password.as_deref());
     let deadline = Instant::now() + STARTS_WITHIN;
     let opened = MqttConnection::open(target, source_of(number, target.ip()), &connect, deadline.into()).await;
-    opened
-        .map(MqttConnection::into_stream)
-        .map_err(|error| Failure::new(format!("{client_id} cannot connect to {target}: {error}")))
+    opened.map_err(|error| Failure::new(format!("{client_id} cannot connect to {target}: {error}")))
 }
 
 /// Waits for the end; a task that ends before it has failed.

@@ -4,6 +4,7 @@ mod deaths;
 pub(crate) mod devices;
 mod exactly_once;
 mod founding;
+mod measuring;
 mod membership;
 mod other_clients;
 mod subscriptions;
