@@ -86,7 +86,7 @@ impl Parts {
             },
             Extensions {
                 routes: Some(forwarder.clone()),
-                inboxes: None,
+                inboxes: Some(replication.inboxes().clone()),
                 retained: Some(replication.retained().clone()),
                 owners: Some(Arc::new(MeshOwnerLinks(groups.clone()))),
                 session_links: Some(Arc::new(MeshSessionLinks { groups, forwarder: forwarder.clone() })),

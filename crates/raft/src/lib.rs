@@ -43,6 +43,7 @@ pub use groups::group::{Group, GroupError, GroupHandle};
 pub use groups::hosted::{Hosted, HostedInboxes};
 pub use groups::stores::{AnyStores, Archive, SavedTerm, Stores};
 pub use groups::{Groups, Topology};
+pub use inboxes::client::InboxClient;
 pub use inboxes::routes::InboxRoutes;
 pub use inboxes::storage::{messages::MessageStore, state::Inboxes};
 pub use reads::live_nodes::Living;

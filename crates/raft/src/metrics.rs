@@ -20,6 +20,12 @@ pub const PARTITION_REPLICAS: &str = "rollcall_partition_replicas";
 pub const FENCES: &str = "rollcall_fences_total";
 /// Messages that were not retained since a limit is reached.
 pub const RETAINED_REFUSED: &str = "rollcall_retained_refused_total";
+/// Bytes that count against an inbox group's limit, at its leader; 0 elsewhere.
+pub const INBOX_BYTES: &str = "rollcall_inbox_bytes";
+/// Messages in the inboxes of a group, once for each inbox, at its leader; 0 elsewhere.
+pub const INBOX_MESSAGES: &str = "rollcall_inbox_messages";
+/// Persistent sessions of an inbox group, connected or not, at its leader; 0 elsewhere.
+pub const INBOX_SESSIONS: &str = "rollcall_inbox_sessions";
 /// Violations found in a group's state, by the `invariant` violated.
 pub const INVARIANT_VIOLATIONS: &str = "rollcall_invariant_violations_total";
 

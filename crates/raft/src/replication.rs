@@ -14,7 +14,7 @@ use crate::{
         Groups, Topology, group::GroupError, hosted::HostedInboxes, hosting::Hosting, housekeeping, inbox_hosting,
         leadership, stores::AnyStores,
     },
-    inboxes::routes::InboxRoutes,
+    inboxes::{client::InboxClient, routes::InboxRoutes},
     metrics::Metrics,
     payload::{self, COMMAND_FORMAT_VERSION},
     reads::{
@@ -57,6 +57,7 @@ pub struct Replication {
     reader: Arc<Reader>,
     presence: Arc<PresenceClient>,
     retained: Arc<RetainedClient>,
+    inboxes: Arc<InboxClient>,
     questions: Arc<Queries>,
     feeds: Arc<Feeds>,
     inbox_routes: Arc<InboxRoutes>,
@@ -111,6 +112,7 @@ impl Replication {
             tasks.spawn(until(stop.clone(), inbox_hosting::report(Arc::clone(&groups))));
             let presence = Arc::new(PresenceClient::new(Arc::clone(&groups), Arc::clone(&reader)));
             let retained = Arc::new(RetainedClient::new(Arc::clone(&groups), Arc::clone(&reader)));
+            let inboxes = Arc::new(InboxClient::new(Arc::clone(&groups), &points));
             let cluster = Arc::new(ClusterClient::new(Arc::clone(&groups)));
             tasks.spawn(until(stop.clone(), inbox_founding::run(Arc::clone(&groups), Arc::clone(&cluster))));
             let states = StateReads::new(Arc::clone(&groups), Arc::clone(&points), Arc::clone(&reader));
@@ -127,6 +129,7 @@ impl Replication {
                 reader,
                 presence,
                 retained,
+                inboxes,
                 questions,
                 feeds,
                 inbox_routes,
@@ -157,6 +160,12 @@ impl Replication {
     #[must_use]
     pub fn retained(&self) -> &Arc<RetainedClient> {
         &self.retained
+    }
+
+    /// The inboxes of persistent sessions, from this node.
+    #[must_use]
+    pub fn inboxes(&self) -> &Arc<InboxClient> {
+        &self.inboxes
     }
 
     /// Larger questions about clients, from this node.
@@ -269,6 +278,7 @@ impl Replication {
                     let partition = GroupId(call.group).as_partition().ok_or("the cluster group has no clients")?;
                     self.questions.answer_peer(partition, &call.payload).await
                 }
+                Kind::InboxPropose | Kind::InboxRead => self.inboxes.answer_peer(kind, call).await,
                 Kind::ClaimEnded => displaced::answer_peer(&self.groups, &read(call.payload)?),
                 Kind::State => self.states.answer_peer(call.from, call.group, &call.payload).await,
                 Kind::Restore => written(&self.restore.answer_peer(call.group, &forwarded(call.payload)?).await?),
@@ -373,6 +383,7 @@ impl Replication {
         Box::pin(async move {
             self.presence.shutdown().await;
             self.retained.end().await;
+            self.inboxes.end().await;
             self.stop.cancel();
             self.tasks.close();
             self.tasks.wait().await;

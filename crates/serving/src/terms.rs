@@ -38,6 +38,8 @@ const LISTEN_PAUSE: Duration = Duration::from_secs(1);
 const LISTEN_TRIES: u32 = 20;
 /// Longest wait for the routes of the inbox groups before the listeners open. Presence does not need them.
 const INBOX_ROUTES_WITHIN: Duration = Duration::from_secs(1);
+/// Longest wait of a planned stop for the inbox groups to commit what this node has queued. An election fits in.
+const SETTLE_WITHIN: Duration = Duration::from_secs(2);
 /// Longest wait for the sockets of a lost lease to close.
 const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 
@@ -257,6 +259,7 @@ impl<'a> Serving<'a> {
         self.member.gate.begin(owner.incarnation);
         self.member.replication.presence().begin(owner);
         self.member.replication.retained().begin(owner);
+        self.member.replication.inboxes().begin(owner);
         let (held, mut first) = watch::channel(false);
         let end_lease = CancellationToken::new();
         let renewal = LeaseRenewal {
@@ -353,6 +356,7 @@ impl<'a> Serving<'a> {
         self.member.gate.end(owner.incarnation);
         self.member.replication.inbox_routes().end();
         self.member.replication.retained().end().await;
+        self.member.replication.inboxes().end().await;
         self.member.replication.presence().end().await;
     }
 
@@ -376,6 +380,10 @@ impl<'a> Serving<'a> {
         let report = self.member.broker.drain(self.member.config.drain_budget, order, self.elsewhere()).await;
         if report.left > 0 || !report.released {
             tracing::warn!(?report, "not every client left in time; the retirement ends their claims");
+        }
+        // Before the retirement, behind which the groups refuse what the clients acknowledged last.
+        if !self.member.replication.inboxes().settled(SETTLE_WITHIN).await {
+            tracing::warn!("an inbox group did not answer in time; its clients may get messages again");
         }
         self.member.gate.end(owner.incarnation);
         self.member.replication.inbox_routes().end();

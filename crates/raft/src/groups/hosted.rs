@@ -2,7 +2,10 @@
 
 use crate::{
     groups::group::{Group, GroupHandle},
-    inboxes::storage::{messages::MessageStore, state::Inboxes},
+    inboxes::{
+        proposer::InboxProposer,
+        storage::{messages::MessageStore, state::Inboxes},
+    },
     replica::{Replica, partition::Partition},
     writes::proposer::Proposer,
 };
@@ -43,6 +46,7 @@ impl Hosted {
 pub struct HostedInboxes {
     pub(crate) group: Group<Inboxes>,
     pub(crate) messages: Arc<MessageStore>,
+    pub(crate) proposer: InboxProposer,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
 }

@@ -12,7 +12,7 @@ use crate::{
         quorum::is_quorum,
         stores::StartRaft,
     },
-    inboxes::storage::start::start,
+    inboxes::{leader, proposer::InboxProposer, storage::start::start},
     reads::term_check,
 };
 use futures_util::future::join_all;
@@ -94,10 +94,18 @@ async fn settle(groups: &Arc<Groups>, store: &dyn StartRaft, group: InboxGroup) 
 async fn open(groups: &Arc<Groups>, store: &dyn StartRaft, id: InboxGroup) -> Result<(), GroupError> {
     let partitions = groups.topology().partitions;
     let (group, messages, upkeep) = start(id, groups.me(), partitions, store, groups.mesh(), groups.config()).await?;
-    let hosted = Arc::new(HostedInboxes { group, messages, tasks: TaskTracker::new(), stop: CancellationToken::new() });
+    let (proposer, steps) = InboxProposer::new(Arc::clone(&group.handle));
+    let hosted = Arc::new(HostedInboxes {
+        group,
+        messages,
+        proposer,
+        tasks: TaskTracker::new(),
+        stop: CancellationToken::new(),
+    });
     groups.set_inbox_replica(id, Some(&hosted));
     let initialize = initialize(Arc::clone(groups), id, Arc::clone(hosted.handle()));
     hosted.tasks.spawn(hosted.stop.clone().run_until_cancelled_owned(upkeep));
+    hosted.tasks.spawn(leader::run(Arc::clone(groups), id, Arc::clone(&hosted), steps));
     hosted.tasks.spawn(hosted.stop.clone().run_until_cancelled_owned(initialize));
     Ok(())
 }

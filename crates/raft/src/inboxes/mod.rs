@@ -1,4 +1,15 @@
 //! The inboxes of persistent sessions in the logs of the inbox groups.
 
+pub(crate) mod bounds;
+pub(crate) mod client;
+pub(crate) mod entries;
+pub(crate) mod lane;
+pub(crate) mod leader;
+pub(crate) mod leader_search;
+pub(crate) mod pages;
+pub(crate) mod proposer;
+pub(crate) mod reads;
+pub(crate) mod relay;
 pub(crate) mod routes;
+pub(crate) mod steps;
 pub(crate) mod storage;

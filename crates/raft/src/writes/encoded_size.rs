@@ -36,7 +36,8 @@ fn will_bytes(will: &Will) -> usize {
     message_bytes(&will.message)
 }
 
-fn message_bytes(message: &Message) -> usize {
+/// As [`operation_bytes`], of a message.
+pub(crate) fn message_bytes(message: &Message) -> usize {
     let Message { topic, payload, properties, .. } = message;
     let texts = [&properties.content_type, &properties.response_topic];
     let texts: usize = texts.into_iter().flatten().map(String::len).sum();

@@ -1,0 +1,143 @@
+//! An inbox group's leader: merges the steps that wait into log entries.
+
+use crate::{
+    groups::hosted::HostedInboxes,
+    inboxes::{
+        bounds::{BATCH_BYTES_MAX, ENTRIES_UNDER_WAY_MAX, STEPS_WAITING_MAX, WAITING_BYTES_MAX},
+        proposer::Waiting,
+    },
+    metrics::COMMIT_SECONDS,
+    payload::{self, INBOX_FORMAT_VERSION, PayloadError},
+    writes::proposer::write_in_term,
+};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rollcall_inbox::{Housekeeping, InboxLimits, Step, StepOutcome};
+use rollcall_types::{ClusterTime, InboxGroup};
+use std::{collections::BTreeSet, time::Duration};
+use tokio::{sync::mpsc, time::Instant};
+
+/// Writes the entries of one term. Never ends.
+pub(crate) async fn run(hosted: &HostedInboxes, term: u64, limits: InboxLimits, queue: &mut mpsc::Receiver<Waiting>) {
+    let commit_seconds = metrics::histogram!(COMMIT_SECONDS);
+    // In front of every entry until one is committed, so that no message meets the limits of another leader.
+    let mut limits = Some(limits);
+    let mut under_way = FuturesUnordered::new();
+    let mut waiting: Vec<Waiting> = Vec::new();
+    loop {
+        // Whoever gave up proposes the same again.
+        waiting.retain(|step| !step.reply.is_closed());
+        while under_way.len() < ENTRIES_UNDER_WAY_MAX {
+            let congested = congested(hosted, &waiting);
+            let steps = next_steps(&mut waiting, &congested);
+            if steps.is_empty() {
+                break;
+            }
+            under_way.push(commit(hosted, term, limits, steps));
+        }
+        tokio::select! {
+            biased;
+            Some(committed) = under_way.next() => if let Some(took) = committed {
+                commit_seconds.record(took);
+                limits = None;
+            },
+            _ = queue.recv_many(&mut waiting, STEPS_WAITING_MAX) => waiting.truncate(STEPS_WAITING_MAX),
+        }
+    }
+}
+
+/// The groups for which too much waits here already.
+fn congested(hosted: &HostedInboxes, waiting: &[Waiting]) -> BTreeSet<InboxGroup> {
+    if waiting.iter().all(|step| step.proposal.targets.is_empty()) {
+        return BTreeSet::new();
+    }
+    let to_relay = hosted.replica().read().state.state.to_relay();
+    to_relay.into_iter().filter(|(_, bytes)| *bytes > WAITING_BYTES_MAX as u64).map(|(group, _)| group).collect()
+}
+
+/// Takes the steps of one entry. Steps may overtake each other, as nobody has two under way whose order matters.
+fn next_steps(waiting: &mut Vec<Waiting>, congested: &BTreeSet<InboxGroup>) -> Vec<Waiting> {
+    let mut bytes = 0;
+    let goes = |step: &mut Waiting| {
+        let with_it = bytes + step.proposal.encoded.len();
+        let goes = (bytes == 0 || with_it <= BATCH_BYTES_MAX) && step.proposal.targets.is_disjoint(congested);
+        if goes {
+            bytes = with_it;
+        }
+        goes
+    };
+    waiting.extract_if(.., goes).collect()
+}
+
+/// Writes one entry and answers its steps. Returns how long that took, if it is committed.
+async fn commit(
+    hosted: &HostedInboxes,
+    term: u64,
+    limits: Option<InboxLimits>,
+    steps: Vec<Waiting>,
+) -> Option<Duration> {
+    let begun = Instant::now();
+    let entry = entry(hosted.replica().now(), limits, &steps).ok()?;
+    let reply = write_in_term(hosted.handle(), entry, term).await.ok()?;
+    let outcomes: Vec<StepOutcome> = payload::decode_up_to(INBOX_FORMAT_VERSION, &reply).ok()?;
+    for (step, outcome) in steps.into_iter().zip(outcomes.into_iter().skip(usize::from(limits.is_some()))) {
+        let _ = step.reply.send(outcome);
+    }
+    Some(begun.elapsed())
+}
+
+/// The bytes of a [`rollcall_inbox::Command`], without encoding its steps again.
+fn entry(now: ClusterTime, limits: Option<InboxLimits>, steps: &[Waiting]) -> Result<Vec<u8>, PayloadError> {
+    let limit = limits.map(|limits| Step::Housekeeping(Housekeeping::Limit(limits)));
+    let count = usize::from(limit.is_some()) + steps.len();
+    let mut entry = payload::encode_with_tail_as(INBOX_FORMAT_VERSION, &(now, count), limit.as_ref())?;
+    entry.reserve_exact(steps.iter().map(|step| step.proposal.encoded.len()).sum());
+    steps.iter().for_each(|step| entry.extend_from_slice(&step.proposal.encoded));
+    Ok(entry)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::inboxes::proposer::Proposal;
+    use rollcall_inbox::Command;
+
+    fn waiting(proposal: Proposal) -> Waiting {
+        Waiting { proposal, reply: tokio::sync::oneshot::channel().0 }
+    }
+
+    fn sized(bytes: usize, target: u16) -> Waiting {
+        waiting(Proposal { encoded: vec![0; bytes].into(), targets: [InboxGroup(target)].into() })
+    }
+
+    fn sizes(steps: &[Waiting]) -> Vec<usize> {
+        steps.iter().map(|step| step.proposal.encoded.len()).collect()
+    }
+
+    #[test]
+    fn merged_steps_have_the_bytes_of_a_command() {
+        let steps: Vec<Step> = (0..200).map(|n| Step::Housekeeping(Housekeeping::Expire(n))).collect();
+        let proposed: Vec<Waiting> = steps.iter().map(|step| waiting(Proposal::of(step).unwrap())).collect();
+        for limits in [None, Some(InboxLimits { messages: 1, bytes: 2, group_bytes: 3 })] {
+            let limit = limits.map(|limits| Step::Housekeeping(Housekeeping::Limit(limits)));
+            let command =
+                Command { now: ClusterTime(1 << 40), steps: limit.into_iter().chain(steps.clone()).collect() };
+            let whole = payload::encode_as(INBOX_FORMAT_VERSION, &command).unwrap();
+            assert_eq!(entry(command.now, limits, &proposed).unwrap(), whole);
+        }
+    }
+
+    #[test]
+    fn a_large_step_has_an_entry_of_its_own() {
+        let mut steps = vec![sized(1, 0), sized(BATCH_BYTES_MAX + 1, 0), sized(2, 0)];
+        assert_eq!(sizes(&next_steps(&mut steps, &BTreeSet::new())), [1, 2]);
+        steps.push(sized(3, 0));
+        assert_eq!(sizes(&next_steps(&mut steps, &BTreeSet::new())), [BATCH_BYTES_MAX + 1]);
+    }
+
+    #[test]
+    fn a_step_for_a_congested_group_waits_and_others_pass_it() {
+        let mut steps = vec![sized(1, 4), sized(2, 5)];
+        assert_eq!(sizes(&next_steps(&mut steps, &[InboxGroup(4)].into())), [2]);
+        assert_eq!(sizes(&next_steps(&mut steps, &BTreeSet::new())), [1]);
+    }
+}

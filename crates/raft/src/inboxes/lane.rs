@@ -1,0 +1,167 @@
+//! The operations of one incarnation for one inbox group: sent in numbered batches, one after the other, each repeated
+//! unchanged until it is answered.
+
+use crate::{
+    groups::Groups,
+    inboxes::{
+        bounds::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, BATCH_PLACES_MAX, WAITING_BYTES_MAX},
+        proposer::Proposal,
+        steps,
+    },
+};
+use parking_lot::Mutex;
+use rollcall_contracts::InboxError;
+use rollcall_inbox::{Batch, Operation, Outcome, Step, StepOutcome};
+use rollcall_types::{InboxGroup, OperationNumber, Owner};
+use std::{collections::VecDeque, sync::Arc};
+use tokio::sync::{Notify, oneshot};
+use tokio_util::sync::CancellationToken;
+
+/// Memory that a queued operation takes beside its bytes in an entry: its slot, its message's fields, its way back.
+const QUEUED_BYTES: usize = 384;
+
+type Reply = oneshot::Sender<Result<Outcome, InboxError>>;
+
+/// The queue to one group.
+#[derive(Default)]
+pub(crate) struct Lane {
+    queue: Mutex<Queue>,
+    filled: Notify,
+    settled: Notify,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Queued>,
+    /// Of what waits, and of the batch under way.
+    bytes: usize,
+    is_closed: bool,
+}
+
+struct Queued {
+    operation: Operation,
+    bytes: usize,
+    reply: Reply,
+}
+
+impl Lane {
+    /// Queues an operation. The way back is dropped when the incarnation is over.
+    pub(crate) fn push(&self, operation: Operation, reply: Reply) {
+        let bytes = operation.bytes();
+        let mut queue = self.queue.lock();
+        if queue.is_closed {
+            return;
+        }
+        let was_idle = queue.bytes == 0;
+        queue.bytes += bytes + QUEUED_BYTES;
+        queue.waiting.push_back(Queued { operation, bytes, reply });
+        drop(queue);
+        if was_idle {
+            self.filled.notify_one();
+        }
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.queue.lock().bytes < WAITING_BYTES_MAX
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queue.lock().bytes == 0
+    }
+
+    /// Waits for [`Self::has_room`] or [`Self::is_empty`]. Both hold once the incarnation is over.
+    pub(crate) async fn until(self: Arc<Self>, holds: fn(&Self) -> bool) {
+        loop {
+            let settled = self.settled.notified();
+            if holds(&self) {
+                return;
+            }
+            settled.await;
+        }
+    }
+
+    /// Sends until stopped, or until the group knows that the incarnation is over.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        groups: Arc<Groups>,
+        group: InboxGroup,
+        owner: Owner,
+        stop: CancellationToken,
+    ) {
+        stop.run_until_cancelled(self.send(&groups, group, owner)).await;
+        *self.queue.lock() = Queue { is_closed: true, ..Queue::default() };
+        self.settled.notify_waiters();
+    }
+
+    async fn send(&self, groups: &Groups, group: InboxGroup, owner: Owner) {
+        let (mut number, mut most) = (OperationNumber(1), BATCH_OPERATIONS_MAX);
+        loop {
+            let (operations, replies, bytes) = self.next_batch(most);
+            if operations.is_empty() {
+                self.filled.notified().await;
+                continue;
+            }
+            let proposal = Proposal::of(&Step::Batch(Batch { owner, number, operations }));
+            if let Some(proposal) = proposal {
+                let StepOutcome::Batch(outcomes) = steps::settle(groups, group, &proposal).await else {
+                    return tracing::warn!(%group, incarnation = %owner.incarnation, "an inbox group refuses this incarnation");
+                };
+                number.0 += 1;
+                most = operations_after(&outcomes);
+                replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| drop(reply.send(Ok(outcome))));
+            } else {
+                // One operation that no entry can carry. It must not hold up those behind it.
+                replies.into_iter().for_each(|reply| drop(reply.send(Err(InboxError::Unavailable))));
+            }
+            self.queue.lock().bytes -= bytes;
+            self.settled.notify_waiters();
+        }
+    }
+
+    /// The operations of a batch, their ways back, and what they count in the queue.
+    fn next_batch(&self, most: usize) -> (Vec<Operation>, Vec<Reply>, usize) {
+        let waiting = &mut self.queue.lock().waiting;
+        let (mut count, mut bytes) = (0, 0);
+        for queued in waiting.iter().take(most) {
+            if count > 0 && bytes + queued.bytes > BATCH_BYTES_MAX {
+                break;
+            }
+            count += 1;
+            bytes += queued.bytes;
+        }
+        let (operations, replies) = waiting.drain(..count).map(|queued| (queued.operation, queued.reply)).unzip();
+        if waiting.is_empty() {
+            waiting.shrink_to(BATCH_OPERATIONS_MAX);
+        }
+        (operations, replies, bytes + count * QUEUED_BYTES)
+    }
+}
+
+/// How many operations the next batch may have, if its messages enter as many inboxes as these did.
+fn operations_after(outcomes: &[Outcome]) -> usize {
+    let places = |outcome: &Outcome| if let Outcome::Queued(queued) = outcome { queued.inboxes as usize } else { 0 };
+    let places: usize = outcomes.iter().map(places).sum();
+    (BATCH_PLACES_MAX * outcomes.len() / places.max(1)).clamp(1, BATCH_OPERATIONS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_inbox::Attachment;
+
+    #[test]
+    fn a_batch_is_bounded_by_count_and_by_bytes_and_a_large_operation_goes_alone() {
+        let lane = Lane::default();
+        for bytes in [1, 1, 1, 1, BATCH_BYTES_MAX, 1] {
+            lane.push(Operation::Unsubscribe(Attachment(1), vec!["f".repeat(bytes)]), oneshot::channel().0);
+        }
+        assert_eq!([(); 5].map(|()| lane.next_batch(3).0.len()), [3, 1, 1, 1, 0]);
+    }
+
+    #[test]
+    fn messages_for_many_inboxes_go_in_small_batches() {
+        let after =
+            |inboxes| operations_after(&[Outcome::Queued(rollcall_inbox::Queued { inboxes, ..Default::default() })]);
+        assert_eq!([0, 1, 10_000, 1_000_000].map(after), [BATCH_OPERATIONS_MAX, BATCH_OPERATIONS_MAX, 5, 1]);
+    }
+}

@@ -1,0 +1,128 @@
+//! What an inbox group's leader does during its term: entries, relays, fences, limits, metrics.
+//!
+//! Nothing here outlives a term, and nothing wakes while the group and the cluster state stand still.
+
+use crate::{
+    config::HOUSEKEEPING_EVERY,
+    groups::{Groups, hosted::HostedInboxes},
+    inboxes::{entries, proposer::Waiting, relay},
+    metrics::{INBOX_BYTES, INBOX_MESSAGES, INBOX_SESSIONS},
+};
+use futures_util::future::{join_all, join4};
+use openraft::async_runtime::watch::WatchReceiver as _;
+use rollcall_inbox::{Counts, Housekeeping};
+use rollcall_types::InboxGroup;
+use std::sync::Arc;
+use tokio::{sync::mpsc, time::sleep};
+
+/// Leads whenever the replica is elected, until the replica is closed or fails. Somebody must own it.
+pub(crate) async fn run(
+    groups: Arc<Groups>,
+    group: InboxGroup,
+    hosted: Arc<HostedInboxes>,
+    mut queue: mpsc::Receiver<Waiting>,
+) {
+    let mut changes = hosted.handle().raft.server_metrics();
+    loop {
+        let term = hosted.handle().leading_term();
+        let term_over = async {
+            while hosted.handle().leading_term() == term {
+                changes.changed().await.ok()?;
+            }
+            Some(())
+        };
+        let duties = async {
+            match term {
+                Some(term) => lead(&groups, group, &hosted, term, &mut queue).await,
+                // Steps that came as the term ended are tried again elsewhere.
+                None => while queue.recv().await.is_some() {},
+            }
+        };
+        tokio::select! {
+            biased;
+            () = hosted.stop.cancelled() => return,
+            over = term_over => if over.is_none() { return },
+            () = duties => return,
+        }
+    }
+}
+
+async fn lead(
+    groups: &Groups,
+    group: InboxGroup,
+    hosted: &HostedInboxes,
+    term: u64,
+    queue: &mut mpsc::Receiver<Waiting>,
+) {
+    // Only then do state and clock have all that earlier leaders committed.
+    if hosted.replica().watch().wait_for(|position| position.term >= term).await.is_err() {
+        return;
+    }
+    let counted = hosted.replica().read().state.state.counts();
+    let entries = entries::run(hosted, term, groups.config().inbox_limits, queue);
+    join4(entries, relay::run(groups, group, hosted), housekeep(groups, hosted), Report { hosted, counted }.run())
+        .await;
+}
+
+async fn housekeep(groups: &Groups, hosted: &HostedInboxes) {
+    let mut cluster = groups.cluster().replica.watch();
+    loop {
+        let applied = join_all(missing(groups, hosted).into_iter().map(|step| hosted.proposer.housekeep(step))).await;
+        if applied.contains(&false) {
+            sleep(HOUSEKEEPING_EVERY).await;
+        } else if cluster.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The fences of the cluster state and the limits of this node, where the group lacks them.
+fn missing(groups: &Groups, hosted: &HostedInboxes) -> Vec<Housekeeping> {
+    let mut fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
+    let state = &hosted.replica().read().state.state;
+    fences.retain(|(node, up_to)| state.fenced_up_to(*node).is_none_or(|fenced| fenced < *up_to));
+    let limits = Some(groups.config().inbox_limits).filter(|limits| *limits != state.limits());
+    let fences = fences.into_iter().map(|(node, up_to)| Housekeeping::Fence { node, up_to });
+    fences.chain(limits.map(Housekeeping::Limit)).collect()
+}
+
+/// The group's metrics. Only its leader reports, so that sums over nodes count everything once.
+struct Report<'a> {
+    hosted: &'a HostedInboxes,
+    counted: Counts,
+}
+
+impl Report<'_> {
+    async fn run(mut self) {
+        let mut positions = self.hosted.replica().watch();
+        positions.mark_changed();
+        while positions.changed().await.is_ok() {
+            self.count_drops();
+            self.set_gauges(self.counted);
+            sleep(HOUSEKEEPING_EVERY).await;
+        }
+    }
+
+    fn count_drops(&mut self) {
+        let now = self.hosted.replica().read().state.state.counts();
+        let before = std::mem::replace(&mut self.counted, now);
+        metrics::counter!("rollcall_messages_dropped_total", "reason" => "queue_full")
+            .increment(now.dropped_full.saturating_sub(before.dropped_full));
+        metrics::counter!("rollcall_messages_dropped_total", "reason" => "expired")
+            .increment(now.dropped_expired.saturating_sub(before.dropped_expired));
+    }
+
+    fn set_gauges(&self, counts: Counts) {
+        let label = self.hosted.handle().id().to_string();
+        metrics::gauge!(INBOX_SESSIONS, "group" => label.clone()).set(counts.sessions as f64);
+        metrics::gauge!(INBOX_MESSAGES, "group" => label.clone()).set(counts.messages as f64);
+        metrics::gauge!(INBOX_BYTES, "group" => label).set(counts.bytes as f64);
+    }
+}
+
+impl Drop for Report<'_> {
+    fn drop(&mut self) {
+        self.count_drops();
+        self.set_gauges(Counts::default());
+    }
+}

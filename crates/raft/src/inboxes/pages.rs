@@ -1,0 +1,119 @@
+//! Parts of inboxes from the replica here: the places from its state, the messages from its log.
+
+use crate::{
+    groups::hosted::HostedInboxes,
+    inboxes::bounds::{ANSWER_BYTES_MAX, READ_SLICE},
+    writes::encoded_size::message_bytes,
+};
+use rollcall_contracts::Fetched;
+use rollcall_inbox::{Ask, Item, Page, Place};
+use rollcall_types::Message;
+use std::{io, sync::Arc};
+use tokio::time::Instant;
+
+/// What an item takes in an answer beside its message and its lists.
+const ITEM_BYTES: usize = 32;
+
+/// Answers the first asks, and one at least.
+pub(crate) async fn read(hosted: &HostedInboxes, asks: &[Ask]) -> io::Result<Vec<Fetched>> {
+    let until = Instant::now() + READ_SLICE;
+    let (mut pages, mut bytes) = (Vec::with_capacity(asks.len()), 0);
+    for ask in asks {
+        let page = match page(hosted, ask).await {
+            Ok(page) => page,
+            Err(error) if pages.is_empty() => return Err(error),
+            // It is the first ask of the next read.
+            Err(_) => break,
+        };
+        bytes += page.iter().flat_map(|page| &page.items).map(item_bytes).sum::<usize>();
+        pages.push(page);
+        if bytes >= ANSWER_BYTES_MAX || Instant::now() >= until {
+            break;
+        }
+    }
+    Ok(pages)
+}
+
+/// Answers one ask. A number that it leaves out is finished.
+pub(crate) async fn page(hosted: &HostedInboxes, ask: &Ask) -> io::Result<Fetched> {
+    let ask = Ask { bytes: ask.bytes.min(ANSWER_BYTES_MAX as u32), ..ask.clone() };
+    let now = hosted.replica().now();
+    let look = || hosted.replica().read().state.state.read(&ask, now);
+    let Some(page) = look() else { return Ok(None) };
+    let places: Vec<Place> = page.items.iter().filter_map(|item| item.message).collect();
+    let messages = if places.is_empty() { Vec::new() } else { hosted.messages().fetch(&places).await? };
+    if messages.iter().all(Option::is_some) {
+        return filled(page, messages, None).map(Some);
+    }
+    look().map(|later| filled(page, messages, Some(&later))).transpose()
+}
+
+/// Puts the messages in their places. One that is gone must be unneeded in a later look at the same inbox.
+fn filled(
+    page: Page<Place>,
+    messages: Vec<Option<Arc<Message>>>,
+    later: Option<&Page<Place>>,
+) -> io::Result<Page<Arc<Message>>> {
+    let Page { items, next, more, missed_events } = page;
+    let mut page = Page { items: Vec::with_capacity(items.len()), next, more, missed_events };
+    let (mut messages, mut bytes) = (messages.into_iter(), 0);
+    for Item { number, message: place, qos, retain, subscription_ids, shared, expires_in_ms, relay } in items {
+        // The state counts only the messages' bytes.
+        if bytes >= ANSWER_BYTES_MAX {
+            (page.next, page.more) = (number, true);
+            break;
+        }
+        let message = place.and_then(|_| messages.next().flatten());
+        if let (Some(place), None) = (place, &message) {
+            let later = later.filter(|later| number < later.next);
+            match later.map(|later| later.items.iter().find(|item| item.number == number)) {
+                Some(None) => continue,
+                Some(Some(Item { message: None, .. })) => {}
+                _ => return Err(io::Error::other(format!("a needed message of entry {} is not here", place.index))),
+            }
+        }
+        let item = Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay };
+        bytes += item_bytes(&item);
+        page.items.push(item);
+    }
+    Ok(page)
+}
+
+fn item_bytes(item: &Item<Arc<Message>>) -> usize {
+    let shared = item.shared.iter().chain(item.relay.iter().flat_map(|relay| &relay.0.shared));
+    let lists = shared.map(|filter| filter.len()).sum::<usize>() + size_of_val(&item.subscription_ids[..]);
+    ITEM_BYTES + lists + item.message.as_deref().map_or(0, message_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_types::{LogIndex, QoS};
+
+    /// Numbers, and whether each has a message.
+    fn page(items: &[(u64, bool)], next: u64) -> Page<Place> {
+        let item = |&(number, has_message): &(u64, bool)| Item {
+            number,
+            message: has_message.then_some(Place { index: LogIndex(number), ordinal: 0 }),
+            qos: QoS::ExactlyOnce,
+            retain: false,
+            subscription_ids: Vec::new(),
+            shared: None,
+            expires_in_ms: None,
+            relay: None,
+        };
+        Page { items: items.iter().map(item).collect(), next, more: false, missed_events: 0 }
+    }
+
+    #[test]
+    fn a_message_that_is_gone_is_left_out_only_when_it_is_finished() {
+        let read = |later: Page<Place>| {
+            let page = filled(page(&[(4, false), (5, true)], 6), vec![None], Some(&later)).ok()?;
+            Some(page.items.iter().map(|item| item.number).collect::<Vec<_>>())
+        };
+        assert_eq!(read(page(&[(4, false)], 6)), Some(vec![4]), "finished");
+        assert_eq!(read(page(&[(4, false), (5, false)], 6)), Some(vec![4, 5]), "PUBREL is still owed");
+        assert_eq!(read(page(&[(4, false), (5, true)], 6)), None, "still needed");
+        assert_eq!(read(page(&[(4, false)], 5)), None, "not known");
+    }
+}

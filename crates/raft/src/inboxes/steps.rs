@@ -1,0 +1,123 @@
+//! A step on its way from any node to its group's leader, and the outcome on its way back.
+//!
+//! A request is an offset and the step. A reply is the length of the encoded outcome, and its bytes from that offset on.
+//! The outcome of many attaches has all their subscriptions, and may not fit one reply. A repeated batch has the same
+//! outcome, so the rest is asked for by repeating it.
+
+use crate::{
+    config::PROPOSE_TRY,
+    groups::Groups,
+    inboxes::{
+        bounds::ANSWER_BYTES_MAX,
+        leader_search::ask_leader,
+        proposer::{Proposal, TurnedAway},
+    },
+    payload::{self, INBOX_FORMAT_VERSION},
+};
+use bytes::Bytes;
+use rollcall_inbox::{Housekeeping, Outcome, Source, Step, StepOutcome};
+use rollcall_proto::Kind;
+use rollcall_types::{GroupId, InboxGroup, NodeId};
+use serde::{Serialize, de::DeserializeOwned};
+use std::time::Duration;
+
+type ReplyHead = Result<usize, TurnedAway>;
+
+/// Repeats a step until its outcome is known; the caller sets the deadline.
+pub(crate) async fn settle(groups: &Groups, group: InboxGroup, proposal: &Proposal) -> StepOutcome {
+    let try_at = |to| async move {
+        if to == groups.me() {
+            return propose_here(groups, group, proposal.clone()).await;
+        }
+        propose_there(groups, group, to, proposal).await
+    };
+    ask_leader(groups, group, Duration::ZERO, try_at).await
+}
+
+/// The outcome of housekeeping, if it is known in the time of one try.
+pub(crate) async fn housekeep(groups: &Groups, group: InboxGroup, step: Housekeeping) -> Option<Outcome> {
+    // What is taken from a feed was chosen by the state here. That of a deposed leader may lack subscriptions.
+    let stays_here = matches!(&step, Housekeeping::Take(take) if matches!(take.source, Source::Feed { .. }));
+    let proposal = Proposal::of(&Step::Housekeeping(step))?;
+    let outcome = match stays_here {
+        true => propose_here(groups, group, proposal).await.ok()?,
+        false => tokio::time::timeout(PROPOSE_TRY, settle(groups, group, &proposal)).await.ok()?,
+    };
+    match outcome {
+        StepOutcome::Housekeeping(outcome) => Some(outcome),
+        StepOutcome::Batch(_) | StepOutcome::Refused => None,
+    }
+}
+
+async fn propose_here(groups: &Groups, group: InboxGroup, proposal: Proposal) -> Result<StepOutcome, TurnedAway> {
+    groups.inbox_replica(group).ok_or(TurnedAway::Unavailable)?.proposer.propose(proposal).await
+}
+
+async fn propose_there(
+    groups: &Groups,
+    group: InboxGroup,
+    to: NodeId,
+    proposal: &Proposal,
+) -> Result<StepOutcome, TurnedAway> {
+    let (mut outcome, mut length) = (Vec::new(), None);
+    while length.is_none_or(|length| outcome.len() < length) {
+        let request = joined(&outcome.len(), &proposal.encoded).map_err(|_| TurnedAway::Unavailable)?;
+        let call =
+            groups.mesh().call(to, Kind::InboxPropose as u32, GroupId::inboxes(group).0, 0, request, PROPOSE_TRY);
+        let (head, part) =
+            call.await.ok().and_then(|reply| split::<ReplyHead>(&reply)).ok_or(TurnedAway::Unavailable)?;
+        let whole = head?;
+        // A fence between two parts changes the outcome.
+        if *length.get_or_insert(whole) != whole || part.is_empty() {
+            return Err(TurnedAway::Unavailable);
+        }
+        outcome.extend_from_slice(&part);
+    }
+    payload::decode_body(&outcome).map_err(|_| TurnedAway::Unavailable)
+}
+
+/// Answers a peer's step, which is never passed on.
+pub(crate) async fn answer_peer(groups: &Groups, group: InboxGroup, request: &Bytes) -> Result<Bytes, String> {
+    let (offset, step) = split::<usize>(request).ok_or("the request cannot be read")?;
+    let proposal = Proposal::checked(step).ok_or("the step cannot be read")?;
+    let outcome = match propose_here(groups, group, proposal).await {
+        Ok(outcome) => outcome,
+        Err(turned_away) => return joined(&ReplyHead::Err(turned_away), &[]),
+    };
+    // Repeated housekeeping has another outcome, so it comes whole.
+    let most = if matches!(outcome, StepOutcome::Batch(_)) { ANSWER_BYTES_MAX } else { usize::MAX };
+    let outcome = postcard::to_stdvec(&outcome).map_err(|e| e.to_string())?;
+    let rest = outcome.get(offset..).unwrap_or_default();
+    joined(&ReplyHead::Ok(outcome.len()), rest.get(..most).unwrap_or(rest))
+}
+
+fn joined(head: &impl Serialize, rest: &[u8]) -> Result<Bytes, String> {
+    let mut bytes = payload::encode_as(INBOX_FORMAT_VERSION, head).map_err(|e| e.to_string())?;
+    bytes.extend_from_slice(rest);
+    Ok(bytes.into())
+}
+
+fn split<T: DeserializeOwned>(bytes: &Bytes) -> Option<(T, Bytes)> {
+    let (_, body) = payload::version(bytes, INBOX_FORMAT_VERSION).ok()?;
+    let (head, rest) = postcard::take_from_bytes(body).ok()?;
+    Some((head, bytes.slice_ref(rest)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_requests_and_replies_are_part_of_the_protocol() {
+        assert_eq!(joined(&300_usize, &[9]).unwrap()[..], [6, 0xac, 2, 9]);
+        let replies: [(ReplyHead, &[u8]); 3] = [
+            (Ok(1), &[6, 0, 1, 9]),
+            (Err(TurnedAway::Elsewhere(NodeId(7))), &[6, 1, 0, 7, 9]),
+            (Err(TurnedAway::Unavailable), &[6, 1, 1, 9]),
+        ];
+        for (head, bytes) in replies {
+            assert_eq!(joined(&head, &[9]).unwrap(), bytes);
+            assert_eq!(split(&Bytes::from_static(bytes)), Some((head, Bytes::from_static(&[9]))));
+        }
+    }
+}
