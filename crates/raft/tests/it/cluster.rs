@@ -2,15 +2,19 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use rollcall_cluster::planner;
+use parking_lot::Mutex;
+use rollcall_cluster::{ClusterChange, DirectoryId, Founding, FoundingMember, NodeAddresses, planner};
 use rollcall_contracts::{ConnectionEnding, EndingKind, PeerCall, PeerHandler, PresenceStore as _};
+use rollcall_inbox::InboxLimits;
 use rollcall_mesh::{HelloSource, Mesh, MeshConfig};
 use rollcall_presence::ClaimDetails;
 use rollcall_proto::Kind;
 use rollcall_raft::{GroupsConfig, Replication, Topology};
 use rollcall_retained::RetainedLimits;
 use rollcall_storage::{DataDirectory, Store, StoreConfig};
-use rollcall_types::{ClientId, Epoch, GroupId, Incarnation, NodeId, NodeName, Owner, Protocol};
+use rollcall_types::{
+    ClientId, DirectoryId, Epoch, GroupId, InboxGroup, Incarnation, NodeId, NodeName, Owner, Protocol,
+};
 use std::{
     collections::BTreeMap,
     net::TcpListener,
@@ -25,15 +29,34 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(20);
 /// Bounds of each partition.
 pub(crate) const RETAINED_LIMITS: RetainedLimits = RetainedLimits { messages: 2000, bytes: 0 };
 
+/// Bounds of each inbox group.
+pub(crate) const INBOX_LIMITS: InboxLimits = InboxLimits { messages: 5000, bytes: 1 << 30, group_bytes: 4 << 30 };
+
+/// What goes wrong with a call.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Fault {
+    Refused,
+    NeverAnswered,
+    ReplyLost,
+}
+
+type Faults = Box<dyn FnMut(Kind, GroupId) -> Option<Fault> + Send>;
+
 #[derive(Default)]
-struct Calls(OnceLock<Arc<Replication>>);
+struct Calls(OnceLock<Arc<Replication>>, Mutex<Option<Faults>>);
 
 #[async_trait]
 impl PeerHandler for Calls {
     async fn handle(&self, call: PeerCall) -> Result<Bytes, String> {
         let replication = self.0.get().ok_or("starting")?;
         let kind = Kind::try_from(i32::try_from(call.kind).unwrap()).unwrap();
-        replication.answer_peer(kind, call).await
+        let fault = self.1.lock().as_mut().and_then(|faults| faults(kind, GroupId(call.group)));
+        match fault {
+            None => replication.answer_peer(kind, call).await,
+            Some(Fault::Refused) => Err("refused".to_owned()),
+            Some(Fault::NeverAnswered) => std::future::pending().await,
+            Some(Fault::ReplyLost) => replication.answer_peer(kind, call).await.and(Err("lost".to_owned())),
+        }
     }
 
     async fn install_snapshot(&self, _from: NodeId, group: u32, head: Bytes, data: Bytes) -> Result<Bytes, String> {
@@ -59,11 +82,17 @@ impl HelloSource for NoHello {
 pub(crate) struct TestNode {
     pub(crate) replication: Arc<Replication>,
     pub(crate) mesh: Arc<Mesh>,
+    calls: Arc<Calls>,
     store: Arc<Store>,
     _folder: tempfile::TempDir,
 }
 
 impl TestNode {
+    /// Chooses what goes wrong with the calls that come to this node from now on.
+    pub(crate) fn treat_calls(&self, faults: impl FnMut(Kind, GroupId) -> Option<Fault> + Send + 'static) {
+        *self.calls.1.lock() = Some(Box::new(faults));
+    }
+
     /// Ends the node as a crash would look to the others.
     pub(crate) async fn stop(&self) {
         self.mesh.shutdown().await;
@@ -98,6 +127,42 @@ impl Cluster {
         }
         let cluster = Cluster { nodes, topology };
         cluster.initialize().await;
+        cluster
+    }
+
+    /// A formed cluster whose nodes serve, and whose inbox groups have leaders.
+    pub(crate) async fn with_inboxes(count: u64, partitions: u16, replicas: u8) -> Cluster {
+        let cluster = Cluster::start(count, partitions, replicas).await;
+        let member = |(id, name): (&NodeId, &NodeName)| FoundingMember {
+            id: *id,
+            name: name.clone(),
+            directory: DirectoryId([id.0 as u8; 16]),
+            addresses: NodeAddresses::default(),
+        };
+        let founding = Founding {
+            cluster_id: "test-cluster".to_owned(),
+            name: "test".to_owned(),
+            partitions,
+            replicas,
+            lease_ms: 3000,
+            members: cluster.topology.names.iter().map(member).collect(),
+            placement: cluster.topology.placement.clone(),
+            users: Vec::new(),
+            policies: Vec::new(),
+            offline_record_keep_s: 3600,
+        };
+        cluster.node(1).replication.cluster().change(&ClusterChange::Form(Box::new(founding)), WITHIN).await.unwrap();
+        cluster.node(1).replication.found_inboxes().await;
+        for group in InboxGroup::all(partitions) {
+            for node in &cluster.topology.placement[&group.placed_with()] {
+                let replica = || cluster.nodes[node].replication.groups().answering_inbox_replica(group);
+                eventually("every replica knows its leader", || {
+                    replica().is_some_and(|r| r.handle().leader().is_some())
+                })
+                .await;
+            }
+        }
+        cluster.serve();
         cluster
     }
 
@@ -136,6 +201,7 @@ impl Cluster {
             let owner = Owner { node: *id, incarnation: Incarnation(1) };
             node.replication.presence().begin(owner);
             node.replication.retained().begin(owner);
+            node.replication.inboxes().begin(owner);
         }
     }
 }
@@ -157,13 +223,13 @@ async fn node(
     let mut peers = addresses.clone();
     peers.remove(&me);
     mesh.set_peers(peers);
-    let config = GroupsConfig { retained: RETAINED_LIMITS, ..GroupsConfig::default() };
+    let config = GroupsConfig { retained: RETAINED_LIMITS, inbox_limits: INBOX_LIMITS, ..GroupsConfig::default() };
     let replication =
         Replication::start(me, topology.clone(), store.clone().into(), mesh.clone(), Arc::new(NoConnections), config)
             .await
             .unwrap();
     let _ = calls.0.set(Arc::clone(&replication));
-    TestNode { replication, mesh, store, _folder: folder }
+    TestNode { replication, mesh, calls, store, _folder: folder }
 }
 
 /// Waits for a condition.

@@ -9,7 +9,8 @@ use rollcall_types::{GroupId, NodeId, PartitionId};
 use std::{collections::BTreeMap, sync::LazyLock};
 
 /// The counters of all tests in this process.
-static METRICS: LazyLock<PrometheusHandle> = LazyLock::new(|| PrometheusBuilder::new().install_recorder().unwrap());
+pub(crate) static METRICS: LazyLock<PrometheusHandle> =
+    LazyLock::new(|| PrometheusBuilder::new().install_recorder().unwrap());
 
 /// The encoded state of a cluster group that is not founded and yet has a partition placed: no rule makes it so.
 fn impossible() -> Vec<u8> {
