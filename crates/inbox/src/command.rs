@@ -344,19 +344,3 @@ pub struct InboxLimits {
     /// Bytes of the whole group.
     pub group_bytes: u64,
 }
-
-impl Command {
-    /// Its messages. The ordinal of a [`crate::Place`] counts in this order.
-    #[must_use]
-    pub fn messages(&self) -> Vec<&Arc<Message>> {
-        todo!()
-    }
-}
-
-impl Operation {
-    /// About the bytes that it takes in an entry, and never fewer.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        todo!()
-    }
-}

@@ -9,10 +9,18 @@
 //! Start reading at `command.rs`, then `state.rs`.
 #![forbid(unsafe_code)]
 
+mod answers;
 mod command;
+mod contents;
+mod limits;
 mod outcome;
+mod parts;
 mod query;
+mod reading;
+mod routes;
+mod snapshot;
 mod state;
+mod transitions;
 
 pub use command::{
     Attach, Attachment, Batch, Choice, Command, Direct, Housekeeping, Import, InboxLimits, Operation, Progress,
@@ -23,4 +31,5 @@ pub use outcome::{Attached, EndedSession, Outcome, Queued, StepOutcome, UNREPORT
 pub use query::{
     Answer, Ask, Changed, Counts, FilterUse, Item, Member, Page, Place, Query, Reader, Route, RouteChanges, SessionView,
 };
+pub use snapshot::Snapshot;
 pub use state::InboxState;

@@ -41,7 +41,7 @@ pub enum Outcome {
     Queued(Queued),
     /// So many of the retained messages, from the first on, are copied or passed over.
     Copied(u32),
-    /// The sessions that a detach, an expiry or a deletion has ended; may be none.
+    /// The sessions that a detach, a fence, an expiry or a deletion has ended; may be none.
     Ended(Vec<EndedSession>),
     /// Where the bookmark of another group stands now, whether or not the take counted.
     TakenUntil(u64),

@@ -1,121 +1,179 @@
-//! The state of one inbox group, and its one door.
-#![allow(unused_variables, clippy::todo)]
-use crate::*;
-use rollcall_types::*;
+//! The state of one inbox group, and its one door: [`InboxState::apply`].
+//!
+//! What does not belong here: the rules of single steps (`transitions/`), and questions (`reading.rs`, `routes.rs`,
+//! `answers.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rollcall_types::{ClientId, ClusterTime, LogIndex, NodeId};
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::command::{Attachment, Batch, Command, Housekeeping, InboxLimits, Operation, Step};
+use crate::outcome::{Outcome, StepOutcome};
+use crate::parts::filter_index::FilterIndex;
+use crate::parts::inbox::{Inbox, Slot};
+use crate::parts::needed::Needed;
+use crate::parts::window::Window;
+use crate::query::{Place, Route};
+use crate::snapshot::Snapshot;
+
 /// The inboxes of one group.
-#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
-pub struct InboxState {}
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(from = "Snapshot")]
+pub struct InboxState {
+    pub(crate) stored: Snapshot,
+    pub(crate) clients: BTreeMap<ClientId, Slot>,
+    pub(crate) attachments: BTreeMap<Attachment, Slot>,
+    pub(crate) filters: FilterIndex,
+    pub(crate) needed: Needed,
+    /// Inboxes of clients that are away, by when something of them expires.
+    pub(crate) due: BTreeSet<(ClusterTime, Slot)>,
+    /// Those that could give up messages, by shared subscription.
+    pub(crate) stranded: BTreeMap<Arc<str>, BTreeSet<Slot>>,
+    /// Topics, over all subscriptions.
+    pub(crate) crossed_out: usize,
+    /// The entry of the snapshot that this was read from. Changes are known behind it.
+    pub(crate) loaded_at: LogIndex,
+    pub(crate) woken: BTreeMap<NodeId, Window<Attachment>>,
+    pub(crate) route_window: Window<Route>,
+    pub(crate) route_window_bytes: usize,
+}
 
 impl InboxState {
-    /// An empty group.
+    /// An empty group. All its replicas must begin with the same limits.
+    #[must_use]
     pub fn new(limits: InboxLimits) -> Self {
-        todo!()
+        Snapshot { limits, ..Snapshot::default() }.into()
     }
 
-    /// Applies one entry: an outcome for each step.
+    /// A group as it was stored. With a seed that clients do not know they cannot choose filters that make it slow; no
+    /// outcome depends on it.
+    #[must_use]
+    pub fn from_snapshot(stored: Snapshot, seed: u64) -> Self {
+        let filters = FilterIndex::with_seed(seed);
+        let mut state = InboxState { loaded_at: stored.index, stored, filters, ..InboxState::default() };
+        state.route_window = Window::beginning_after(state.stored.routes_changed_at);
+        state.stored.inboxes.all().for_each(|slot| state.index_inbox(slot));
+        let relayed = state.stored.relays.values().flat_map(|relay| relay.iter_from(0)).map(|(one, _)| one);
+        let orphans = state.stored.orphans.iter_from(0).map(|(one, ())| one);
+        relayed.chain(orphans).for_each(|delivery| state.needed.hold(delivery));
+        state
+    }
+
+    fn index_inbox(&mut self, slot: Slot) {
+        let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return };
+        self.clients.insert(inbox.client_id.clone(), slot);
+        inbox.deliveries().for_each(|delivery| self.needed.hold(&delivery));
+        let away_from = inbox.away_from();
+        for subscribed in &mut inbox.subscriptions {
+            self.filters.intern(&mut subscribed.filter);
+            self.filters.replace(slot, None, Some((subscribed, away_from)));
+            self.crossed_out += subscribed.crossed_out();
+        }
+        self.filters.changes.clear();
+        if let Some(connection) = &inbox.connection {
+            self.attachments.insert(connection.attachment, slot);
+            inbox.queue.open();
+        }
+        self.watch(slot);
+    }
+
+    /// What is to be stored. It shares the inboxes with the state, so taking it is much quicker than a clone.
+    #[must_use]
+    pub fn snapshot(&self) -> Snapshot {
+        self.stored.clone()
+    }
+
+    /// Applies one entry, whose index is beyond all before: an outcome for each step. Time never runs backwards.
     pub fn apply(&mut self, index: LogIndex, command: &Command) -> Vec<StepOutcome> {
-        todo!()
+        self.stored.index = index;
+        self.stored.time = self.stored.time.max(command.now);
+        self.stored.epochs.age(self.stored.time);
+        self.stored.imported.age(self.stored.time);
+        let mut place = Place { index, ordinal: 0 };
+        let mut outcomes = Vec::with_capacity(command.steps.len());
+        for step in &command.steps {
+            outcomes.push(match step {
+                Step::Batch(batch) => self.apply_batch(batch, place),
+                Step::Housekeeping(step) => {
+                    StepOutcome::Housekeeping(self.housekeep(step, place).unwrap_or(Outcome::Stale))
+                }
+            });
+            step.for_each_message(|_| place.ordinal += 1);
+        }
+        self.note_route_changes();
+        outcomes
     }
 
-    /// Time of the last entry.
-    pub fn time(&self) -> ClusterTime {
-        todo!()
+    fn apply_batch(&mut self, batch: &Batch, mut place: Place) -> StepOutcome {
+        if self.fenced_up_to(batch.owner.node) >= Some(batch.owner.incarnation) {
+            return StepOutcome::Refused;
+        }
+        match self.stored.last_batches.get(&batch.owner) {
+            Some((last, outcomes)) if *last == batch.number => return StepOutcome::Batch(outcomes.clone()),
+            last if last.map_or(0, |(last, _)| last.0) + 1 != batch.number.0 => return StepOutcome::Refused,
+            _ => {}
+        }
+        let mut outcomes = Vec::with_capacity(batch.operations.len());
+        for operation in &batch.operations {
+            outcomes.push(self.operate(batch, operation, place).unwrap_or(Outcome::Stale));
+            operation.for_each_message(|_| place.ordinal += 1);
+        }
+        self.stored.last_batches.insert(batch.owner, (batch.number, outcomes.clone()));
+        StepOutcome::Batch(outcomes)
     }
 
-    /// The limits in force.
-    pub fn limits(&self) -> InboxLimits {
-        todo!()
+    fn operate(&mut self, batch: &Batch, operation: &Operation, place: Place) -> Option<Outcome> {
+        let slot = |attachment| self.attachments.get(attachment).copied();
+        match operation {
+            Operation::Attach(attach) => self.attach(batch.owner, attach),
+            Operation::Detach { progress, sent, expiry_s } => self.detach(progress, *sent, *expiry_s),
+            Operation::Subscribe(attachment, subscriptions) => self.subscribe(slot(attachment)?, subscriptions),
+            Operation::Unsubscribe(attachment, filters) => self.unsubscribe(slot(attachment)?, filters),
+            Operation::Progress(lines) => Some(self.report(lines)),
+            Operation::Publish(publish) => self.publish(publish, place),
+            Operation::Accept { attachment, packet_id, publish, others } => {
+                self.accept(slot(attachment)?, *packet_id, publish.as_ref(), others, place)
+            }
+            Operation::Send(client_id, epoch, direct) => self.send(client_id, *epoch, direct, place),
+            Operation::CopyRetained { attachment, filter, partition, messages, is_last } => {
+                self.copy_retained(slot(attachment)?, filter, *partition, messages, *is_last, place)
+            }
+            Operation::Import(attachment, import) => self.import(slot(attachment)?, import, place),
+        }
     }
 
-    /// What it holds.
-    pub fn counts(&self) -> Counts {
-        todo!()
+    fn housekeep(&mut self, step: &Housekeeping, place: Place) -> Option<Outcome> {
+        match step {
+            Housekeeping::Fence { node, up_to } => return Some(self.fence(*node, *up_to)),
+            Housekeeping::Expire(most) => return Some(self.expire(*most)),
+            Housekeeping::Take(take) => return Some(self.take(take, place)),
+            Housekeeping::Delete(client_id, epoch) => return self.delete(client_id, *epoch),
+            Housekeeping::Revoke(client_id, epoch, filter) => return self.revoke(client_id, *epoch, filter),
+            Housekeeping::Restore(part) => return self.restore(part, place),
+            Housekeeping::Limit(limits) => self.stored.limits = *limits,
+            Housekeeping::Relayed(group, below) => self.relayed(*group, *below),
+            Housekeeping::Reassign(filter) => self.reassign(filter),
+            Housekeeping::Adopted(below) => self.stored.orphans.remove_below(*below, |one| self.needed.release(one)),
+        }
+        Some(Outcome::Done)
     }
 
-    /// `None` when there is no such reader any more.
-    pub fn read(&self, ask: &Ask, now: ClusterTime) -> Option<Page<Place>> {
-        todo!()
+    pub(crate) fn inbox_of(&self, client_id: &ClientId) -> Option<(Slot, &Inbox)> {
+        let slot = *self.clients.get(client_id)?;
+        Some((slot, self.stored.inboxes.get(slot)?))
     }
+}
 
-    /// What changed for a node's connections behind an entry.
-    pub fn changed(&self, node: NodeId, after: LogIndex) -> Changed {
-        todo!()
+impl From<Snapshot> for InboxState {
+    fn from(stored: Snapshot) -> Self {
+        InboxState::from_snapshot(stored, 0)
     }
+}
 
-    /// Answers operators.
-    pub fn answer(&self, query: &Query, now: ClusterTime) -> Answer {
-        todo!()
-    }
-
-    /// All routes behind this filter, in order.
-    pub fn routes(&self, after: &str, most: usize) -> Vec<Route> {
-        todo!()
-    }
-
-    /// Whole entries behind this one, about so many routes. `None` when they are not kept any more.
-    pub fn route_changes(&self, after: LogIndex, most: usize) -> Option<RouteChanges> {
-        todo!()
-    }
-
-    /// The entries from this one on that have a message which some inbox needs, ascending, each with the needed bytes.
-    pub fn needed_entries(&self, from: LogIndex, most: usize) -> Vec<(LogIndex, u64)> {
-        todo!()
-    }
-
-    /// The ordinals of an entry's needed messages, ascending.
-    pub fn needed_of(&self, index: LogIndex) -> Vec<u32> {
-        todo!()
-    }
-
-    /// The node's incarnations that are over.
-    pub fn fenced_up_to(&self, node: NodeId) -> Option<Incarnation> {
-        todo!()
-    }
-
-    /// When [`crate::Housekeeping::Expire`] has something to do.
-    pub fn next_expiry(&self) -> Option<ClusterTime> {
-        todo!()
-    }
-
-    /// Bytes that wait for each other group; only those for which something waits.
-    pub fn to_relay(&self) -> Vec<(InboxGroup, u64)> {
-        todo!()
-    }
-
-    /// Whether messages wait for another member.
-    pub fn has_orphans(&self) -> bool {
-        todo!()
-    }
-
-    /// Shared subscriptions for which [`crate::Housekeeping::Reassign`] has something to do.
-    pub fn stranded(&self) -> Vec<Arc<str>> {
-        todo!()
-    }
-
-    /// How far a partition's feed is taken.
-    pub fn bookmark(&self, partition: PartitionId) -> Option<FeedPosition> {
-        todo!()
-    }
-
-    /// The epoch under which the client's inbox was last attached.
-    pub fn epoch_of(&self, client_id: &ClientId) -> Option<Epoch> {
-        todo!()
-    }
-
-    /// Whether a shared subscription with a member of QoS 1 or 2 matches the topic.
-    pub fn wants_shared(&self, topic: &str) -> bool {
-        todo!()
-    }
-
-    /// As [`crate::Queued::pressure`], over all that subscribe to the topic.
-    pub fn pressure(&self, topic: &str, now: ClusterTime) -> u32 {
-        todo!()
-    }
-
-    /// Whether a subscription of QoS 1 or 2 that is not shared matches the topic.
-    pub fn wants(&self, topic: &str) -> bool {
-        todo!()
+impl Serialize for InboxState {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.stored.serialize(serializer)
     }
 }

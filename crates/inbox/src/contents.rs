@@ -1,0 +1,124 @@
+//! What a command carries: its messages in the order of their ordinals, and its bytes.
+
+use std::sync::Arc;
+
+use rollcall_types::Message;
+
+use crate::command::{Command, Direct, Housekeeping, Operation, Progress, Publish, Recipients, Step, Subscription};
+use crate::query::Place;
+
+/// Counted against the limits for a message beside its topic, payload and properties, as in a session's own queue.
+const OVERHEAD_BYTES: usize = 64;
+/// An encoded number or length takes no more.
+const NUMBER_BYTES: usize = 10;
+/// The numbers, lengths and flags of one struct take no more.
+const FIXED_BYTES: usize = 48;
+
+impl Command {
+    /// Its messages. The ordinal of a [`Place`] counts in this order.
+    #[must_use]
+    pub fn messages(&self) -> Vec<&Arc<Message>> {
+        let mut messages = Vec::new();
+        self.steps.iter().for_each(|step| step.for_each_message(|message| messages.push(message)));
+        messages
+    }
+}
+
+impl Place {
+    /// This place and those behind it in its entry.
+    pub(crate) fn onwards(self) -> impl Iterator<Item = Place> {
+        (self.ordinal..).map(move |ordinal| Place { ordinal, ..self })
+    }
+}
+
+impl Step {
+    pub(crate) fn for_each_message<'a>(&'a self, mut visit: impl FnMut(&'a Arc<Message>)) {
+        match self {
+            Step::Batch(batch) => batch.operations.iter().for_each(|one| one.for_each_message(&mut visit)),
+            Step::Housekeeping(Housekeeping::Take(take)) => take.messages.iter().for_each(|one| visit(&one.message)),
+            Step::Housekeeping(Housekeeping::Restore(part)) => part.messages.iter().for_each(|(one, _)| visit(one)),
+            Step::Housekeeping(_) => {}
+        }
+    }
+}
+
+impl Operation {
+    pub(crate) fn for_each_message<'a>(&'a self, mut visit: impl FnMut(&'a Arc<Message>)) {
+        match self {
+            Operation::Publish(publish) => visit(&publish.message),
+            Operation::Accept { publish, .. } => publish.iter().for_each(|one| visit(&one.message)),
+            Operation::Send(_, _, direct) => visit(&direct.message),
+            Operation::CopyRetained { messages, .. } => messages.iter().for_each(visit),
+            Operation::Import(_, import) => {
+                import.messages.iter().flat_map(|(_, direct)| direct).for_each(|one| visit(&one.message));
+            }
+            Operation::Attach(_)
+            | Operation::Detach { .. }
+            | Operation::Subscribe(..)
+            | Operation::Unsubscribe(..)
+            | Operation::Progress(_) => {}
+        }
+    }
+
+    /// About the bytes that it takes in an entry, and never fewer.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let mut bytes = FIXED_BYTES;
+        self.for_each_message(|message| {
+            bytes += FIXED_BYTES + content_bytes(message) + NUMBER_BYTES * message.properties.user.len();
+        });
+        let beside_messages = match self {
+            Operation::Attach(attach) => {
+                attach.client_id.as_str().len() + attach.username.len() + attach.identity.len()
+            }
+            Operation::Detach { progress, .. } => progress_bytes(progress),
+            Operation::Subscribe(_, subscriptions) => subscriptions.iter().map(subscription_bytes).sum(),
+            Operation::Unsubscribe(_, filters) => filters.iter().map(|filter| NUMBER_BYTES + filter.len()).sum(),
+            Operation::Progress(lines) => lines.iter().map(progress_bytes).sum(),
+            Operation::Publish(publish) => publish_bytes(publish),
+            Operation::Accept { publish, others, .. } => {
+                publish.iter().map(publish_bytes).chain(others.iter().map(|(_, to)| recipients_bytes(to))).sum()
+            }
+            Operation::Send(client_id, _, direct) => client_id.as_str().len() + direct_bytes(direct),
+            Operation::CopyRetained { filter, .. } => filter.len(),
+            Operation::Import(_, import) => {
+                let messages =
+                    import.messages.iter().map(|(_, one)| FIXED_BYTES + one.as_ref().map_or(0, direct_bytes));
+                messages.sum::<usize>() + NUMBER_BYTES * import.accepted.len()
+            }
+        };
+        bytes + beside_messages
+    }
+}
+
+/// What a message counts against the limits; never 0.
+pub(crate) fn counted_bytes(message: &Message) -> u32 {
+    u32::try_from(content_bytes(message) + OVERHEAD_BYTES).unwrap_or(u32::MAX)
+}
+
+fn content_bytes(Message { topic, payload, properties, .. }: &Message) -> usize {
+    let texts: usize = properties.content_type.iter().chain(&properties.response_topic).map(String::len).sum();
+    let user: usize = properties.user.iter().map(|(name, value)| name.len() + value.len()).sum();
+    topic.len() + payload.len() + texts + user + properties.correlation_data.as_ref().map_or(0, Vec::len)
+}
+
+pub(crate) fn subscription_bytes(subscription: &Subscription) -> usize {
+    let after = subscription.retained.as_ref().and_then(|bookmark| bookmark.after.as_ref());
+    FIXED_BYTES + subscription.filter.len() + after.map_or(0, String::len)
+}
+
+fn progress_bytes(line: &Progress) -> usize {
+    NUMBER_BYTES * (4 + line.finished.len() + line.received.len() + line.released.len())
+}
+
+fn publish_bytes(publish: &Publish) -> usize {
+    publish.publisher.as_ref().map_or(0, |(client_id, _)| client_id.as_str().len()) + recipients_bytes(&publish.to)
+}
+
+pub(crate) fn recipients_bytes(to: &Recipients) -> usize {
+    2 * NUMBER_BYTES + to.shared.iter().map(|filter| NUMBER_BYTES + filter.len()).sum::<usize>()
+}
+
+fn direct_bytes(direct: &Direct) -> usize {
+    NUMBER_BYTES * direct.subscription_ids.len() + direct.shared.as_deref().map_or(0, str::len)
+}

@@ -1,0 +1,157 @@
+//! The subscriptions of all inboxes by filter: who matches a topic, who is a member, and which routes follow from that.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rollcall_filters::SubscriptionTable;
+use rollcall_types::{NodeId, QoS, split_shared};
+
+use super::delivery::Labels;
+use super::inbox::Slot;
+use super::subscribed::Subscribed;
+use crate::query::Route;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FilterIndex {
+    pub(crate) plain: SubscriptionTable<Slot, Options>,
+    /// Finds the whole filters of shared subscriptions.
+    pub(crate) shared: SubscriptionTable<Arc<str>, ()>,
+    pub(crate) users: BTreeMap<Arc<str>, Users>,
+    pub(crate) subscriptions_away: u64,
+    /// Routes that changed, until somebody takes them.
+    pub(crate) changes: Vec<Route>,
+}
+
+/// What a match needs of a subscription.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Options {
+    pub(crate) qos: QoS,
+    pub(crate) no_local: bool,
+    pub(crate) retain_as_published: bool,
+    pub(crate) is_copying: bool,
+    pub(crate) labels: Option<Arc<Labels>>,
+}
+
+/// Those who have one filter.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Users {
+    all: u32,
+    /// Those with QoS 1 or 2, and the connected ones among them.
+    routed: u32,
+    routed_connected: u32,
+    /// In the order of the nodes.
+    pub(crate) away: Vec<(NodeId, u32)>,
+    pub(crate) members: Option<Box<Members>>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Members {
+    pub(crate) connected: BTreeMap<Slot, Options>,
+    pub(crate) away: BTreeMap<Slot, Options>,
+}
+
+/// A subscription, and the last node of its client if that is away.
+pub(crate) type Listed<'a> = (&'a Subscribed, Option<NodeId>);
+
+impl FilterIndex {
+    pub(crate) fn with_seed(seed: u64) -> FilterIndex {
+        let (plain, shared) = (SubscriptionTable::with_seed(seed), SubscriptionTable::with_seed(seed));
+        FilterIndex { plain, shared, ..FilterIndex::default() }
+    }
+
+    /// Keeps the text of a filter once, however many have it.
+    pub(crate) fn intern(&self, filter: &mut Arc<str>) {
+        if let Some((known, _)) = self.users.get_key_value(&**filter) {
+            *filter = known.clone();
+        }
+    }
+
+    /// A subscription comes, changes or goes. A change is one step, so that its route is never seen to be missing.
+    pub(crate) fn replace(&mut self, slot: Slot, old: Option<Listed<'_>>, new: Option<Listed<'_>>) {
+        let Some((Subscribed { filter, .. }, _)) = new.or(old) else { return };
+        let shared = split_shared(filter).map(|(_, topics)| topics);
+        let users = self.users.entry(filter.clone()).or_insert_with(|| {
+            if let Some(topics) = shared {
+                self.shared.add(filter.clone(), topics, ());
+            }
+            Users { members: shared.map(|_| Box::default()), ..Users::default() }
+        });
+        let before = users.announced();
+        for (listed, step) in [(old, -1), (new, 1)] {
+            let Some((subscribed, away_from)) = listed else { continue };
+            users.count(subscribed.qos, away_from, step);
+            if away_from.is_some() {
+                self.subscriptions_away = self.subscriptions_away.saturating_add_signed(step.into());
+            }
+        }
+        if let Some(members) = &mut users.members {
+            members.connected.remove(&slot);
+            members.away.remove(&slot);
+            if let Some((subscribed, away_from)) = new {
+                let among = if away_from.is_some() { &mut members.away } else { &mut members.connected };
+                among.insert(slot, Options::of(subscribed, Some(filter)));
+            }
+        } else if let Some((subscribed, _)) = new {
+            self.plain.add(slot, filter, Options::of(subscribed, None));
+        } else {
+            self.plain.remove(&slot, filter);
+        }
+        if users.announced() != before {
+            self.changes.push(users.route(filter));
+        }
+        if users.all == 0 {
+            self.users.remove(filter);
+            self.shared.remove_all(filter);
+        }
+    }
+
+    pub(crate) fn members(&self, filter: &str) -> Option<&Members> {
+        self.users.get(filter)?.members.as_deref()
+    }
+}
+
+impl Options {
+    fn of(subscribed: &Subscribed, shared: Option<&Arc<str>>) -> Options {
+        let Subscribed { qos, no_local, retain_as_published, subscription_id, .. } = *subscribed;
+        let labels = Labels::of(subscription_id.as_slice(), shared);
+        Options { qos, no_local, retain_as_published, is_copying: subscribed.copying.is_some(), labels }
+    }
+}
+
+impl Users {
+    pub(crate) fn is_routed(&self) -> bool {
+        self.routed > 0
+    }
+
+    pub(crate) fn route(&self, filter: &str) -> Route {
+        let (count, away) = self.announced();
+        Route { filter: filter.to_owned(), count, away }
+    }
+
+    fn announced(&self) -> (u32, bool) {
+        match (&self.members, self.routed_connected) {
+            (None, _) => (self.routed.min(1), false),
+            (Some(_), 0) => (self.routed, self.is_routed()),
+            (Some(_), connected) => (connected, false),
+        }
+    }
+
+    fn count(&mut self, qos: QoS, away_from: Option<NodeId>, step: i32) {
+        let add = |count: &mut u32| *count = count.saturating_add_signed(step);
+        add(&mut self.all);
+        if qos != QoS::AtMostOnce {
+            add(&mut self.routed);
+            if away_from.is_none() {
+                add(&mut self.routed_connected);
+            }
+        }
+        let Some(node) = away_from else { return };
+        let at = self.away.binary_search_by_key(&node, |(node, _)| *node).unwrap_or_else(|at| {
+            self.away.reserve_exact(1);
+            self.away.insert(at, (node, 0));
+            at
+        });
+        add(&mut self.away[at].1);
+        self.away.retain(|(_, count)| *count > 0);
+    }
+}

@@ -1,0 +1,147 @@
+//! Deliveries in a few bytes each. This is also how a snapshot stores them.
+//!
+//! A delivery is six numbers and two flags. Its first byte has the flags, and a bit for each number that differs from that
+//! of the delivery before. The differences follow as zigzag varints.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use rollcall_types::LogIndex;
+use serde::{Deserialize, Serialize};
+
+use super::delivery::{Delivery, Labels};
+
+const EXACTLY_ONCE: u8 = 1 << 6;
+const RETAIN: u8 = 1 << 7;
+/// The first byte, and six varints.
+const DELIVERY_BYTES_MAX: usize = 61;
+/// So many of the latest labels are searched for equal ones.
+const LABELS_SEARCHED: usize = 16;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Packed {
+    bytes: Vec<u8>,
+    labels: Vec<Arc<Labels>>,
+    /// The numbers of the last delivery.
+    last: [u64; 6],
+    len: usize,
+}
+
+impl Packed {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn push(&mut self, delivery: &Delivery) {
+        let numbers = [
+            // Stays the same while no number is missing.
+            delivery.number.wrapping_sub(self.len as u64),
+            delivery.index.0,
+            delivery.ordinal.into(),
+            delivery.bytes.into(),
+            delivery.expires_at.map_or(0, NonZeroU64::get),
+            delivery.labels.as_ref().map_or(0, |labels| self.number_of(labels) as u64),
+        ];
+        let (mut record, mut length) = ([0; DELIVERY_BYTES_MAX], 1);
+        record[0] = if delivery.exactly_once { EXACTLY_ONCE } else { 0 } | if delivery.retain { RETAIN } else { 0 };
+        for (bit, (number, last)) in numbers.iter().zip(self.last).enumerate() {
+            let difference = number.wrapping_sub(last).cast_signed();
+            let mut rest = ((difference << 1) ^ (difference >> 63)).cast_unsigned();
+            record[0] |= u8::from(rest != 0) << bit;
+            while rest != 0 {
+                record[length] = (rest & 0x7f) as u8 | u8::from(rest > 0x7f) << 7;
+                length += 1;
+                rest >>= 7;
+            }
+        }
+        if self.bytes.capacity() - self.bytes.len() < length {
+            // Doubling would leave a quarter of all memory unused.
+            self.bytes.reserve_exact(DELIVERY_BYTES_MAX.max(self.bytes.len() / 8));
+        }
+        self.bytes.extend_from_slice(&record[..length]);
+        self.last = numbers;
+        self.len += 1;
+    }
+
+    /// Counts from 1.
+    fn number_of(&mut self, labels: &Arc<Labels>) -> usize {
+        let from_end = self.labels.iter().rev().take(LABELS_SEARCHED).position(|known| known == labels);
+        if from_end.is_none() {
+            self.labels.push(labels.clone());
+        }
+        self.labels.len() - from_end.unwrap_or(0)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Delivery> {
+        let (mut rest, mut numbers) = (self.bytes.iter().copied(), [0_u64; 6]);
+        (0..self.len as u64).map_while(move |position| {
+            let first = rest.next()?;
+            for (bit, number) in numbers.iter_mut().enumerate() {
+                if first & (1 << bit) != 0 {
+                    let zigzag = varint(&mut rest)?;
+                    *number = number.wrapping_add((zigzag >> 1) ^ (zigzag & 1).wrapping_neg());
+                }
+            }
+            let [number, index, ordinal, bytes, expires_at, labels] = numbers;
+            Some(Delivery {
+                number: number.wrapping_add(position),
+                index: LogIndex(index),
+                ordinal: ordinal as u32,
+                bytes: bytes as u32,
+                expires_at: NonZeroU64::new(expires_at),
+                exactly_once: first & EXACTLY_ONCE != 0,
+                retain: first & RETAIN != 0,
+                labels: (labels as usize).checked_sub(1).and_then(|at| self.labels.get(at)).cloned(),
+            })
+        })
+    }
+}
+
+impl<'a> FromIterator<&'a Delivery> for Packed {
+    fn from_iter<I: IntoIterator<Item = &'a Delivery>>(deliveries: I) -> Packed {
+        let mut packed = Packed::default();
+        deliveries.into_iter().for_each(|delivery| packed.push(delivery));
+        packed
+    }
+}
+
+fn varint(bytes: &mut impl Iterator<Item = u8>) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = bytes.next()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte <= 0x7f {
+            return Some(number);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::num::NonZeroU32;
+
+    fn delivery() -> impl Strategy<Value = Delivery> {
+        let number = prop_oneof![0..3_u64, 0..300_u64, any::<u64>(), Just(u64::MAX), Just(1 << 63)];
+        (prop::array::uniform5(number), any::<[bool; 2]>(), 0..40_u32).prop_map(|(numbers, flags, id)| Delivery {
+            number: numbers[0],
+            index: LogIndex(numbers[1]),
+            ordinal: numbers[2] as u32,
+            bytes: numbers[3] as u32,
+            expires_at: NonZeroU64::new(numbers[4]),
+            exactly_once: flags[0],
+            retain: flags[1],
+            labels: Labels::of(NonZeroU32::new(id).as_slice(), None),
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn any_deliveries_come_out_as_they_went_in(deliveries in prop::collection::vec(delivery(), 0..60)) {
+            let packed: Packed = deliveries.iter().collect();
+            prop_assert_eq!(packed.iter().collect::<Vec<_>>(), deliveries);
+        }
+    }
+}

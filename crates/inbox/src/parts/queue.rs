@@ -1,0 +1,141 @@
+//! The unfinished messages of one session, by number. They are packed while the client is away, when they are seldom read.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::delivery::Delivery;
+use super::packed::Packed;
+
+/// An emptied queue keeps room for so many, so that a burst costs an idle session little.
+const KEPT_CAPACITY: usize = 4;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Queue {
+    form: Form,
+    bytes: u64,
+    next: u64,
+}
+
+#[derive(Clone, Debug)]
+enum Form {
+    Open(VecDeque<Delivery>),
+    Packed(Packed),
+}
+
+impl Queue {
+    pub(crate) fn len(&self) -> u64 {
+        match &self.form {
+            Form::Open(open) => open.len() as u64,
+            Form::Packed(packed) => packed.len() as u64,
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// All messages with a lower number are finished.
+    pub(crate) fn first(&self) -> u64 {
+        self.iter_from(0).next().map_or(self.next, |first| first.number)
+    }
+
+    pub(crate) fn next(&self) -> u64 {
+        self.next
+    }
+
+    pub(crate) fn skip_to(&mut self, number: u64) {
+        self.next = self.next.max(number);
+    }
+
+    pub(crate) fn iter_from(&self, number: u64) -> impl Iterator<Item = Delivery> {
+        let (open, packed) = match &self.form {
+            Form::Open(open) => (Some(open.range(open.partition_point(|one| one.number < number)..).cloned()), None),
+            Form::Packed(packed) => (None, Some(packed.iter().skip_while(move |one| one.number < number))),
+        };
+        open.into_iter().flatten().chain(packed.into_iter().flatten())
+    }
+
+    /// Appends under the next number.
+    pub(crate) fn push(&mut self, mut delivery: Delivery) {
+        delivery.number = self.next;
+        self.next = self.next.saturating_add(1);
+        self.bytes += u64::from(delivery.bytes);
+        match &mut self.form {
+            Form::Open(open) => open.push_back(delivery),
+            Form::Packed(packed) => packed.push(&delivery),
+        }
+    }
+
+    pub(crate) fn open(&mut self) {
+        if let Form::Packed(packed) = &self.form {
+            let mut open = VecDeque::with_capacity(packed.len());
+            open.extend(packed.iter());
+            self.form = Form::Open(open);
+        }
+    }
+
+    pub(crate) fn pack(&mut self) {
+        if let Form::Open(open) = &self.form {
+            self.form = Form::Packed(open.iter().collect());
+        }
+    }
+
+    /// Of an open queue: takes out the first, if its number is lower.
+    pub(crate) fn pop_below(&mut self, number: u64) -> Option<Delivery> {
+        self.take(|open| open.pop_front_if(|first| first.number < number))
+    }
+
+    /// Of an open queue.
+    pub(crate) fn remove(&mut self, number: u64) -> Option<Delivery> {
+        self.take(|open| open.remove(open.binary_search_by_key(&number, |one| one.number).ok()?))
+    }
+
+    /// Of an open queue: takes out a QoS 2 message, and leaves its number.
+    pub(crate) fn receive(&mut self, number: u64) -> Option<Delivery> {
+        self.take(|open| {
+            let at = open.binary_search_by_key(&number, |one| one.number).ok()?;
+            let delivery = open.get_mut(at).filter(|one| one.exactly_once && one.place().is_some())?;
+            Some(std::mem::replace(delivery, Delivery::received(number)))
+        })
+    }
+
+    fn take(&mut self, pick: impl FnOnce(&mut VecDeque<Delivery>) -> Option<Delivery>) -> Option<Delivery> {
+        let Form::Open(open) = &mut self.form else { return None };
+        let taken = pick(open)?;
+        self.bytes -= u64::from(taken.bytes);
+        if open.capacity() > KEPT_CAPACITY.max(open.len() * 16) {
+            open.shrink_to(KEPT_CAPACITY.max(open.len() * 2));
+        }
+        Some(taken)
+    }
+
+    /// Takes some out, and leaves the rest packed.
+    pub(crate) fn extract(&mut self, goes: impl FnMut(&Delivery) -> bool) -> Vec<Delivery> {
+        let (taken, kept): (Vec<_>, Vec<_>) = self.iter_from(0).partition(goes);
+        self.bytes = kept.iter().map(|one| u64::from(one.bytes)).sum();
+        self.form = Form::Packed(kept.iter().collect());
+        taken
+    }
+}
+
+impl Default for Form {
+    fn default() -> Form {
+        Form::Packed(Packed::default())
+    }
+}
+
+impl Serialize for Form {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Form::Open(open) => open.iter().collect::<Packed>().serialize(serializer),
+            Form::Packed(packed) => packed.serialize(serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Form {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Form, D::Error> {
+        Packed::deserialize(deserializer).map(Form::Packed)
+    }
+}

@@ -1,0 +1,81 @@
+//! What readers ask: what is in an inbox, which inboxes have changed, and which messages the log must keep.
+
+use rollcall_types::{ClusterTime, LogIndex, NodeId};
+
+use crate::contents::recipients_bytes;
+use crate::parts::inbox::Inbox;
+use crate::query::{Ask, Changed, Item, Page, Place, Reader};
+use crate::state::InboxState;
+
+impl InboxState {
+    /// `None` when there is no such reader any more.
+    #[must_use]
+    pub fn read(&self, ask: &Ask, now: ClusterTime) -> Option<Page<Place>> {
+        let now = now.max(self.stored.time);
+        let of_session = |inbox: &Inbox| {
+            let items = inbox.queue.iter_from(ask.from).map(|one| (one.item(now), one.bytes));
+            let missed_events = inbox.connection.as_ref().map_or(0, |connection| connection.missed_events);
+            Page { missed_events, ..page(ask, items, inbox.queue.next()) }
+        };
+        Some(match &ask.reader {
+            Reader::Connection(attachment) => of_session(self.stored.inboxes.get(*self.attachments.get(attachment)?)?),
+            Reader::Client(client_id) => of_session(self.inbox_of(client_id)?.1),
+            Reader::Group(group) => {
+                let relay = self.stored.relays.get(group);
+                let waiting = relay.into_iter().flat_map(|relay| relay.iter_from(ask.from));
+                let items =
+                    waiting.map(|(one, to)| (Item { relay: Some(Box::new(to.clone())), ..one.item(now) }, one.bytes));
+                page(ask, items, relay.map_or(0, |relay| relay.next()))
+            }
+            Reader::Orphans => {
+                let items = self.stored.orphans.iter_from(ask.from).map(|(one, ())| (one.item(now), one.bytes));
+                page(ask, items, self.stored.orphans.next())
+            }
+        })
+    }
+
+    /// What changed for a node's connections behind an entry.
+    #[must_use]
+    pub fn changed(&self, node: NodeId, after: LogIndex) -> Changed {
+        let attachments = match self.woken.get(&node) {
+            _ if after < self.loaded_at => None,
+            None => Some(Vec::new()),
+            Some(window) => window.after(after).map(|changes| {
+                let mut attachments: Vec<_> = changes.map(|(_, attachment)| *attachment).collect();
+                attachments.sort_unstable();
+                attachments.dedup();
+                attachments
+            }),
+        };
+        Changed { through: after.max(self.stored.index), attachments }
+    }
+
+    /// The entries from this one on that have a message which some inbox needs, ascending, each with the needed bytes.
+    #[must_use]
+    pub fn needed_entries(&self, from: LogIndex, most: usize) -> Vec<(LogIndex, u64)> {
+        self.needed.entries(from, most)
+    }
+
+    /// The ordinals of an entry's needed messages, ascending.
+    #[must_use]
+    pub fn needed_of(&self, index: LogIndex) -> Vec<u32> {
+        self.needed.ordinals(index)
+    }
+}
+
+/// Each item comes with the bytes of its message. `end` is the number behind the last.
+fn page(ask: &Ask, waiting: impl Iterator<Item = (Item<Place>, u32)>, end: u64) -> Page<Place> {
+    let mut items = Vec::with_capacity(waiting.size_hint().0.min(ask.messages as usize));
+    let mut bytes = 0;
+    for (item, message_bytes) in waiting {
+        bytes += message_bytes as usize
+            + size_of_val(item.subscription_ids.as_slice())
+            + item.shared.as_deref().map_or(0, str::len)
+            + item.relay.as_ref().map_or(0, |relay| recipients_bytes(&relay.0));
+        if items.len() >= ask.messages as usize || (bytes > ask.bytes as usize && !items.is_empty()) {
+            return Page { items, next: item.number, more: true, missed_events: 0 };
+        }
+        items.push(item);
+    }
+    Page { items, next: end.max(ask.from), more: false, missed_events: 0 }
+}

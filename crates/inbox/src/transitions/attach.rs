@@ -1,0 +1,160 @@
+//! Connections come and go, and sessions begin and end.
+
+use rollcall_types::{ClientId, Epoch, Incarnation, NodeId, Owner};
+
+use crate::command::{Attach, Progress};
+use crate::outcome::{Attached, EndedSession, Outcome};
+use crate::parts::inbox::{Connection, Inbox, Slot};
+use crate::parts::subscribed::Subscribed;
+use crate::parts::window::Window;
+use crate::state::InboxState;
+
+impl InboxState {
+    /// The node's incarnations that are over.
+    #[must_use]
+    pub fn fenced_up_to(&self, node: NodeId) -> Option<Incarnation> {
+        self.stored.fences.get(&node).copied()
+    }
+
+    pub(crate) fn attach(&mut self, owner: Owner, attach: &Attach) -> Option<Outcome> {
+        if self.epoch_of(&attach.client_id).max(self.stored.epochs.get(&attach.client_id)) > Some(attach.epoch) {
+            return None;
+        }
+        let resumes = |inbox: &Inbox| {
+            (inbox.session, &inbox.username) == (attach.session, &attach.username)
+                && !inbox.has_expired(self.stored.time)
+                && inbox.set_aside().is_none()
+        };
+        let (kept, ended) = match self.inbox_of(&attach.client_id) {
+            Some((slot, inbox)) if resumes(inbox) => (Some(slot), None),
+            Some((slot, _)) => (None, self.end(slot)),
+            None if self.has_room_for_inbox() => (None, None),
+            None => return Some(Outcome::Full),
+        };
+        let slot = kept.unwrap_or_else(|| self.begin(Inbox::new(&attach.client_id, &attach.username, attach.session)));
+        self.unwatch(slot);
+        let inbox = self.stored.inboxes.get_mut(slot)?;
+        if let Some(former) = &inbox.connection {
+            self.attachments.remove(&former.attachment);
+            self.woken.entry(inbox.node).or_default().push(self.stored.index, former.attachment);
+        } else {
+            for subscribed in &inbox.subscriptions {
+                self.filters.replace(slot, Some((subscribed, Some(inbox.node))), Some((subscribed, None)));
+            }
+        }
+        inbox.sent = inbox.sent_at_most();
+        inbox.queue.open();
+        (inbox.epoch, inbox.node, inbox.expiry_s) = (attach.epoch, owner.node, attach.expiry_s);
+        inbox.identity = attach.identity.as_slice().into();
+        self.stored.last_attachment.0 += 1;
+        self.attachments.insert(self.stored.last_attachment, slot);
+        inbox.connection = Some(Box::new(Connection {
+            attachment: self.stored.last_attachment,
+            incarnation: owner.incarnation,
+            moved_at: self.stored.time,
+            missed_events: 0,
+            set_aside: (attach.imports && kept.is_none()).then(Box::default),
+            woken_by: None,
+        }));
+        self.attached(slot, kept.is_some(), ended)
+    }
+
+    pub(super) fn attached(&self, slot: Slot, resumed: bool, ended: Option<EndedSession>) -> Option<Outcome> {
+        let inbox = self.stored.inboxes.get(slot)?;
+        Some(Outcome::Attached(Box::new(Attached {
+            attachment: inbox.connection.as_ref()?.attachment,
+            index: self.stored.index,
+            resumed,
+            subscriptions: inbox.subscriptions.iter().map(Subscribed::subscription).collect(),
+            first: inbox.queue.first(),
+            sent: inbox.sent,
+            next: inbox.queue.next(),
+            accepted: inbox.accepted.iter().copied().collect(),
+            ended,
+        })))
+    }
+
+    pub(crate) fn detach(&mut self, progress: &Progress, sent: u64, expiry_s: u32) -> Option<Outcome> {
+        let slot = self.advance(progress)?;
+        self.stored.inboxes.get_mut(slot)?.expiry_s = expiry_s;
+        Some(Outcome::Ended(self.disconnect(slot, sent).into_iter().collect()))
+    }
+
+    pub(crate) fn fence(&mut self, node: NodeId, up_to: Incarnation) -> Outcome {
+        if self.fenced_up_to(node) >= Some(up_to) {
+            return Outcome::Ended(Vec::new());
+        }
+        self.stored.fences.insert(node, up_to);
+        self.stored.last_batches.retain(|owner, _| owner.node != node || owner.incarnation > up_to);
+        let fenced = |slot: &Slot| {
+            let inbox = self.stored.inboxes.get(*slot).filter(|inbox| inbox.node == node)?;
+            (inbox.connection.as_ref()?.incarnation <= up_to).then(|| (*slot, inbox.sent_at_most()))
+        };
+        let fenced: Vec<_> = self.attachments.values().filter_map(fenced).collect();
+        let ended = fenced.into_iter().filter_map(|(slot, sent)| self.disconnect(slot, sent)).collect();
+        // The node may never come back. If it is there, it looks at all its inboxes once.
+        self.woken.insert(node, Window::beginning_after(self.stored.index));
+        Outcome::Ended(ended)
+    }
+
+    fn disconnect(&mut self, slot: Slot, sent: u64) -> Option<EndedSession> {
+        let inbox = self.stored.inboxes.get_mut(slot)?;
+        if inbox.set_aside().is_some() {
+            return self.end(slot);
+        }
+        self.attachments.remove(&inbox.connection.take()?.attachment);
+        inbox.sent = inbox.sent.max(sent.min(inbox.queue.next()));
+        inbox.ends_at = self.stored.time.plus_ms(u64::from(inbox.expiry_s) * 1000);
+        for subscribed in &inbox.subscriptions {
+            self.filters.replace(slot, Some((subscribed, None)), Some((subscribed, Some(inbox.node))));
+        }
+        if inbox.expiry_s == 0 {
+            return self.end(slot);
+        }
+        inbox.queue.pack();
+        self.watch(slot);
+        None
+    }
+
+    pub(crate) fn delete(&mut self, client_id: &ClientId, epoch: Epoch) -> Option<Outcome> {
+        let (slot, _) = self.inbox_of(client_id).filter(|(_, inbox)| inbox.epoch <= epoch)?;
+        Some(Outcome::Ended(self.end(slot).into_iter().collect()))
+    }
+
+    pub(super) fn begin(&mut self, inbox: Inbox) -> Slot {
+        let client_id = inbox.client_id.clone();
+        let slot = self.stored.inboxes.insert(inbox);
+        self.clients.insert(client_id, slot);
+        slot
+    }
+
+    /// Removes an inbox. One that awaited its import held no session.
+    pub(super) fn end(&mut self, slot: Slot) -> Option<EndedSession> {
+        self.unwatch(slot);
+        let inbox = self.stored.inboxes.remove(slot)?;
+        self.clients.remove(&inbox.client_id);
+        // Or a late attach of an earlier connection would find nothing that refuses it.
+        self.stored.epochs.raise(&inbox.client_id, inbox.epoch);
+        if let Some(connection) = &inbox.connection {
+            self.attachments.remove(&connection.attachment);
+            self.woken.entry(inbox.node).or_default().push(self.stored.index, connection.attachment);
+        }
+        for subscribed in &inbox.subscriptions {
+            self.filters.replace(slot, Some((subscribed, inbox.away_from())), None);
+            self.crossed_out -= subscribed.crossed_out();
+        }
+        let sent = inbox.sent_at_most();
+        for delivery in inbox.deliveries() {
+            self.needed.release(&delivery);
+            if delivery.shared().is_some() && !delivery.must_stay(sent) {
+                self.orphan(delivery);
+            }
+        }
+        inbox.set_aside().is_none().then(|| EndedSession {
+            client_id: inbox.client_id.clone(),
+            username: inbox.username.clone(),
+            epoch: inbox.epoch,
+            subscriptions: inbox.subscriptions.len() as u32,
+        })
+    }
+}

@@ -1,0 +1,77 @@
+//! While a client is away its session and its messages expire. A connected client passes over expired messages itself.
+
+use rollcall_types::ClusterTime;
+
+use crate::outcome::Outcome;
+use crate::parts::delivery::Delivery;
+use crate::parts::inbox::Slot;
+use crate::state::InboxState;
+
+/// Taking messages out packs the inbox anew, so those that expire within one such step go together.
+const SWEEP_STEP_MS: u64 = 1000;
+
+pub(super) fn swept_at(delivery: &Delivery) -> Option<ClusterTime> {
+    delivery.expires_at?.get().checked_next_multiple_of(SWEEP_STEP_MS).map(ClusterTime)
+}
+
+impl InboxState {
+    /// When [`crate::Housekeeping::Expire`] has something to do.
+    #[must_use]
+    pub fn next_expiry(&self) -> Option<ClusterTime> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    pub(crate) fn expire(&mut self, most: u32) -> Outcome {
+        let now = self.stored.time;
+        let due: Vec<_> = self.due.range(..=(now, Slot::MAX)).take(most as usize).map(|(_, slot)| *slot).collect();
+        let mut ended = Vec::new();
+        for slot in due {
+            if self.stored.inboxes.get(slot).is_some_and(|inbox| inbox.has_expired(now)) {
+                ended.extend(self.end(slot));
+            } else {
+                let expired = self.give_up(slot, |one| one.expires_at.is_some_and(|at| at.get() <= now.0));
+                self.stored.dropped_expired += expired.len() as u64;
+            }
+        }
+        Outcome::Ended(ended)
+    }
+
+    /// Takes messages from a client that is away, but for those that must stay.
+    pub(super) fn give_up(&mut self, slot: Slot, mut goes: impl FnMut(&Delivery) -> bool) -> Vec<Delivery> {
+        self.unwatch(slot);
+        let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return Vec::new() };
+        let taken = inbox.queue.extract(|one| !one.must_stay(inbox.sent) && goes(one));
+        taken.iter().for_each(|one| self.needed.release(one));
+        self.watch(slot);
+        taken
+    }
+
+    /// If the client is away, lists what expires and what is stranded.
+    pub(crate) fn watch(&mut self, slot: Slot) {
+        let Some(inbox) = self.stored.inboxes.get_mut(slot).filter(|inbox| inbox.connection.is_none()) else { return };
+        inbox.due_at = inbox.ends_at;
+        for delivery in inbox.queue.iter_from(0).filter(|one| !one.must_stay(inbox.sent)) {
+            inbox.due_at = swept_at(&delivery).map_or(inbox.due_at, |at| at.min(inbox.due_at));
+            if let Some(filter) = delivery.shared() {
+                self.stranded.entry(filter.clone()).or_default().insert(slot);
+            }
+        }
+        self.due.insert((inbox.due_at, slot));
+    }
+
+    pub(super) fn unwatch(&mut self, slot: Slot) {
+        let Some(inbox) = self.stored.inboxes.get(slot) else { return };
+        if !self.due.remove(&(inbox.due_at, slot)) || self.stranded.is_empty() {
+            return;
+        }
+        for delivery in inbox.queue.iter_from(0) {
+            if let Some(filter) = delivery.shared()
+                && let Some(slots) = self.stranded.get_mut(filter)
+                && slots.remove(&slot)
+                && slots.is_empty()
+            {
+                self.stranded.remove(filter);
+            }
+        }
+    }
+}

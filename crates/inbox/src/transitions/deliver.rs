@@ -1,0 +1,71 @@
+//! One message enters one inbox, or is dropped there.
+
+use rollcall_types::Message;
+
+use super::away::swept_at;
+use crate::outcome::Queued;
+use crate::parts::delivery::Delivery;
+use crate::parts::inbox::{Inbox, Slot};
+use crate::state::InboxState;
+
+/// A subscriber is told when it has missed messages of these topics.
+const EVENTS_ROOT: &str = "$events/";
+
+impl InboxState {
+    /// Appends the delivery if it fits. `id` is that of the publish.
+    pub(super) fn offer(&mut self, slot: Slot, delivery: Delivery, message: &Message, id: u64, queued: &mut Queued) {
+        let now = self.stored.time;
+        let Some(inbox) = self.stored.inboxes.get(slot).filter(|inbox| !inbox.has_expired(now)) else { return };
+        if self.was_imported(inbox, &delivery, id) {
+            queued.inboxes += 1;
+        } else if self.has_room(inbox, &delivery) {
+            self.append(slot, delivery, id);
+            queued.inboxes += 1;
+        } else {
+            self.stored.dropped_full += 1;
+            if message.topic.starts_with(EVENTS_ROOT) {
+                self.note_missed_event(slot);
+            }
+        }
+        queued.pressure = queued.pressure.max(self.pressure_of(slot, now));
+    }
+
+    pub(super) fn was_imported(&self, inbox: &Inbox, delivery: &Delivery, id: u64) -> bool {
+        id != 0 && self.stored.imported.get(&(id, inbox.client_id.clone(), delivery.shared().cloned())).is_some()
+    }
+
+    /// Whatever the limits say.
+    pub(super) fn append(&mut self, slot: Slot, delivery: Delivery, id: u64) {
+        let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return };
+        self.needed.hold(&delivery);
+        if let Some(connection) = &mut inbox.connection {
+            if let Some(set_aside) = &mut connection.set_aside {
+                return set_aside.push(delivery, id);
+            }
+            if inbox.queue.len() == 0 {
+                connection.moved_at = self.stored.time;
+            }
+            if connection.wake(self.stored.index) {
+                self.woken.entry(inbox.node).or_default().push(self.stored.index, connection.attachment);
+            }
+        } else {
+            if let Some(at) = swept_at(&delivery).filter(|at| *at < inbox.due_at) {
+                self.due.remove(&(inbox.due_at, slot));
+                self.due.insert((at, slot));
+                inbox.due_at = at;
+            }
+            if let Some(filter) = delivery.shared() {
+                self.stranded.entry(filter.clone()).or_default().insert(slot);
+            }
+        }
+        inbox.queue.push(delivery);
+    }
+
+    fn note_missed_event(&mut self, slot: Slot) {
+        let Some(Inbox { connection: Some(connection), node, .. }) = self.stored.inboxes.get_mut(slot) else { return };
+        connection.missed_events = connection.missed_events.saturating_add(1);
+        if connection.wake(self.stored.index) {
+            self.woken.entry(*node).or_default().push(self.stored.index, connection.attachment);
+        }
+    }
+}

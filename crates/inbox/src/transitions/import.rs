@@ -1,0 +1,80 @@
+//! Sessions that were there before their inboxes: from a node's memory, or from a backup.
+
+use rollcall_types::Epoch;
+
+use crate::command::{Import, Restore, RestoredSession};
+use crate::outcome::Outcome;
+use crate::parts::delivery::{Delivery, Labels};
+use crate::parts::inbox::{Inbox, Slot};
+use crate::query::Place;
+use crate::state::InboxState;
+
+impl InboxState {
+    pub(crate) fn import(&mut self, slot: Slot, import: &Import, place: Place) -> Option<Outcome> {
+        let inbox = self.stored.inboxes.get_mut(slot).filter(|inbox| inbox.set_aside().is_some())?;
+        let mut places = place.onwards();
+        for (number, direct) in &import.messages {
+            let delivery = match direct {
+                Some(direct) => Delivery::direct(direct, places.next()?, self.stored.time),
+                None => Some(Delivery::received(*number)),
+            };
+            let Some(delivery) = delivery else { continue };
+            if let Some(direct) = direct.as_ref().filter(|direct| direct.id != 0) {
+                self.stored.imported.raise(&(direct.id, inbox.client_id.clone(), direct.shared.clone()), ());
+            }
+            self.needed.hold(&delivery);
+            inbox.queue.skip_to(*number);
+            inbox.queue.push(delivery);
+        }
+        inbox.sent = inbox.sent.max(import.sent);
+        inbox.accepted.extend(&import.accepted);
+        if !import.is_last {
+            return Some(Outcome::Done);
+        }
+        inbox.queue.skip_to(inbox.sent);
+        let connection = inbox.connection.as_mut()?;
+        connection.moved_at = self.stored.time;
+        let set_aside = connection.set_aside.take()?;
+        for (delivery, id) in set_aside.iter_from(0) {
+            self.needed.release(delivery);
+            if !self.was_imported(self.stored.inboxes.get(slot)?, delivery, *id) {
+                self.append(slot, delivery.clone(), *id);
+            }
+        }
+        self.attached(slot, true, None)
+    }
+
+    pub(crate) fn restore(&mut self, part: &Restore, place: Place) -> Option<Outcome> {
+        if part.number != self.stored.restored_parts {
+            return (part.number < self.stored.restored_parts).then_some(Outcome::Done);
+        }
+        self.stored.restored_parts += 1;
+        part.sessions.iter().for_each(|session| self.restore_session(session));
+        for ((message, recipients), place) in part.messages.iter().zip(place.onwards()) {
+            let published = Delivery::new(message, place, self.stored.time);
+            for to in recipients {
+                let delivery = published.with(to.qos, to.retain, Labels::of(&to.subscription_ids, to.shared.as_ref()));
+                if let Some((slot, delivery)) = self.clients.get(&to.client_id).copied().zip(delivery) {
+                    self.append(slot, delivery, 0);
+                }
+            }
+        }
+        Some(Outcome::Done)
+    }
+
+    fn restore_session(&mut self, session: &RestoredSession) {
+        if self.clients.contains_key(&session.client_id) {
+            return;
+        }
+        let slot = self.begin(Inbox {
+            identity: session.identity.as_slice().into(),
+            epoch: session.epoch,
+            node: session.node,
+            expiry_s: session.expiry_s,
+            ends_at: self.stored.time.plus_ms(session.expires_in_ms),
+            ..Inbox::new(&session.client_id, &session.username, Epoch(0))
+        });
+        self.watch(slot);
+        self.subscribe(slot, &session.subscriptions);
+    }
+}

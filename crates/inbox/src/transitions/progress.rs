@@ -1,0 +1,38 @@
+//! Readers say how far they have come.
+
+use crate::command::Progress;
+use crate::outcome::Outcome;
+use crate::parts::delivery::Delivery;
+use crate::parts::inbox::Slot;
+use crate::state::InboxState;
+
+impl InboxState {
+    pub(crate) fn report(&mut self, lines: &[Progress]) -> Outcome {
+        let former = lines.iter().filter(|line| self.advance(line).is_none());
+        Outcome::Reported(former.map(|line| line.attachment).collect())
+    }
+
+    /// Applies one line; `None` for a former attachment.
+    pub(super) fn advance(&mut self, line: &Progress) -> Option<Slot> {
+        let slot = *self.attachments.get(&line.attachment)?;
+        let inbox = self.stored.inboxes.get_mut(slot)?;
+        let before = inbox.filled();
+        while let Some(finished) = inbox.queue.pop_below(line.below) {
+            self.needed.release(&finished);
+        }
+        for finished in line.finished.iter().filter_map(|number| inbox.queue.remove(*number)) {
+            self.needed.release(&finished);
+        }
+        for received in line.received.iter().filter_map(|number| inbox.queue.receive(*number)) {
+            self.needed.release(&received);
+            self.needed.hold(&Delivery::received(received.number));
+        }
+        for packet_id in &line.released {
+            inbox.accepted.remove(packet_id);
+        }
+        if inbox.filled() != before {
+            inbox.connection.as_mut()?.moved_at = self.stored.time;
+        }
+        Some(slot)
+    }
+}

@@ -1,0 +1,143 @@
+//! A message comes: whether it counts, and which inboxes it is for.
+
+use std::num::NonZeroU16;
+
+use rollcall_types::{ClientId, Epoch, InboxGroup};
+
+use crate::command::{Direct, Publish, Recipients};
+use crate::outcome::{Outcome, Queued};
+use crate::parts::delivery::{Delivery, Labels};
+use crate::parts::filter_index::Options;
+use crate::parts::inbox::Slot;
+use crate::query::Place;
+use crate::state::InboxState;
+
+impl InboxState {
+    pub(crate) fn publish(&mut self, publish: &Publish, place: Place) -> Option<Outcome> {
+        if let Some((client_id, epoch)) = &publish.publisher
+            && self.stored.epochs.raise(client_id, *epoch) > *epoch
+        {
+            return None;
+        }
+        Some(Outcome::Queued(self.fan_out(publish, place)))
+    }
+
+    pub(crate) fn accept(
+        &mut self,
+        slot: Slot,
+        packet_id: NonZeroU16,
+        publish: Option<&Publish>,
+        others: &[(InboxGroup, Recipients)],
+        place: Place,
+    ) -> Option<Outcome> {
+        let inbox = self.stored.inboxes.get_mut(slot)?;
+        if self.stored.epochs.raise(&inbox.client_id, inbox.epoch) > inbox.epoch {
+            return None;
+        }
+        let is_new = inbox.accepted.insert(packet_id);
+        let Some(publish) = publish.filter(|_| is_new) else { return Some(Outcome::Queued(Queued::default())) };
+        let queued = self.fan_out_or_orphan(publish, place);
+        for (group, to) in others {
+            let delivery = Delivery::new(&publish.message, place, self.stored.time);
+            self.needed.hold(&delivery);
+            self.stored.relays.entry(*group).or_default().push(delivery, (to.clone(), publish.id));
+        }
+        Some(Outcome::Queued(queued))
+    }
+
+    pub(crate) fn send(
+        &mut self,
+        client_id: &ClientId,
+        epoch: Epoch,
+        direct: &Direct,
+        place: Place,
+    ) -> Option<Outcome> {
+        let now = self.stored.time;
+        let (slot, _) =
+            self.inbox_of(client_id).filter(|(_, inbox)| inbox.epoch >= epoch && !inbox.has_expired(now))?;
+        let mut queued = Queued::default();
+        if let Some(delivery) = Delivery::direct(direct, place, now) {
+            self.offer(slot, delivery, &direct.message, direct.id, &mut queued);
+        }
+        Some(Outcome::Queued(queued))
+    }
+
+    /// For a message that its proposer will not offer anywhere else.
+    pub(super) fn fan_out_or_orphan(&mut self, publish: &Publish, place: Place) -> Queued {
+        let message = &publish.message;
+        let mut queued = self.fan_out(publish, place);
+        for filter in std::mem::take(&mut queued.unserved) {
+            let published = Delivery::new(message, place, self.stored.time);
+            match published.with(message.qos, message.retain, Labels::of(&[], Some(&filter))) {
+                Some(delivery) if self.group_has_room(&delivery) => self.orphan(delivery),
+                Some(_) => self.stored.dropped_full += 1,
+                None => {}
+            }
+        }
+        queued
+    }
+
+    fn fan_out(&mut self, publish: &Publish, place: Place) -> Queued {
+        let Publish { message, to, id, .. } = publish;
+        let published = Delivery::new(message, place, self.stored.time);
+        let delivery_by = |options: Options| {
+            published.with(options.qos.min(message.qos), options.retain_as_published && message.retain, options.labels)
+        };
+        let mut queued = Queued::default();
+        if to.plain {
+            for (slot, options) in self.matches(publish) {
+                if message.retain && options.is_copying {
+                    self.cross_out(slot, &message.topic);
+                }
+                if let Some(delivery) = delivery_by(options) {
+                    self.offer(slot, delivery, message, *id, &mut queued);
+                }
+            }
+        }
+        for filter in &to.shared {
+            let member = self.choose(filter, to.choice, &published);
+            match member.and_then(|(slot, options)| Some((slot, delivery_by(options)?))) {
+                Some((slot, delivery)) => self.offer(slot, delivery, message, *id, &mut queued),
+                None => queued.unserved.push(filter.clone()),
+            }
+        }
+        queued
+    }
+
+    /// Each inbox once, with its matching subscriptions merged. Nothing in it depends on the order of the table.
+    fn matches(&self, publish: &Publish) -> Vec<(Slot, Options)> {
+        let is_publisher = |slot: Slot| {
+            let both = publish.publisher.as_ref().zip(self.stored.inboxes.get(slot));
+            both.is_some_and(|((client_id, _), inbox)| *client_id == inbox.client_id)
+        };
+        let mut matches = Vec::new();
+        self.filters.plain.for_each_match(&publish.message.topic, |slot, options| {
+            if !(options.no_local && is_publisher(*slot)) {
+                matches.push((*slot, options.clone()));
+            } else if options.is_copying {
+                // At QoS 0 it delivers nothing, and still crosses out.
+                matches.push((*slot, Options { is_copying: true, ..Options::default() }));
+            }
+        });
+        matches.sort_unstable_by_key(|(slot, _)| *slot);
+        matches.dedup_by(|(slot, options), (kept_slot, kept)| {
+            if slot == kept_slot {
+                merge(kept, options);
+            }
+            slot == kept_slot
+        });
+        matches
+    }
+}
+
+fn merge(kept: &mut Options, other: &Options) {
+    kept.qos = kept.qos.max(other.qos); // MQTT-3.3.4-2
+    kept.retain_as_published |= other.retain_as_published;
+    kept.is_copying |= other.is_copying;
+    if other.labels.is_some() {
+        let both = kept.labels.iter().chain(&other.labels);
+        let mut ids: Vec<_> = both.flat_map(|labels| &labels.subscription_ids).copied().collect();
+        ids.sort_unstable();
+        kept.labels = Labels::of(&ids, None);
+    }
+}

@@ -1,0 +1,77 @@
+//! Retained messages are copied for a new subscription, and no copy comes behind a newer value of its topic.
+
+use std::sync::Arc;
+
+use rollcall_filters::filter_matches;
+use rollcall_types::{Message, PartitionId};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::command::RetainedBookmark;
+use crate::outcome::Outcome;
+use crate::parts::delivery::{Delivery, Labels};
+use crate::parts::inbox::Slot;
+use crate::query::Place;
+use crate::state::InboxState;
+
+/// Topics crossed out for one subscription, and for all. One that passes either bound gets no further copies.
+const CROSSED_OUT_MAX: usize = 65_536;
+const CROSSED_OUT_OF_GROUP_MAX: usize = 1 << 20;
+
+impl InboxState {
+    pub(crate) fn copy_retained(
+        &mut self,
+        slot: Slot,
+        filter: &str,
+        partition: PartitionId,
+        messages: &[Arc<Message>],
+        is_last: bool,
+        place: Place,
+    ) -> Option<Outcome> {
+        let inbox = self.stored.inboxes.get(slot)?;
+        let at = inbox.position_of(filter).ok()?;
+        let labels = Labels::of(inbox.subscriptions[at].subscription_id.as_slice(), None);
+        let mut copied = 0;
+        for (message, place) in messages.iter().zip(place.onwards()) {
+            let inbox = self.stored.inboxes.get(slot)?;
+            let subscribed = &inbox.subscriptions[at];
+            let published = Delivery::new(message, place, self.stored.time);
+            let delivery = published.with(subscribed.qos.min(message.qos), true, labels.clone());
+            match (delivery, &subscribed.copying.as_ref()?.crossed_out) {
+                (None, _) => {}
+                (Some(_), None) => self.stored.dropped_full += 1,
+                (Some(_), Some(topics)) if topics.contains(&xxh3_64(message.topic.as_bytes())) => {}
+                (Some(delivery), _) if self.has_room_for_copy(inbox, &delivery) => self.append(slot, delivery, 0),
+                (Some(_), _) => break,
+            }
+            copied += 1;
+        }
+        let subscribed = &mut self.stored.inboxes.get_mut(slot)?.subscriptions[at];
+        let bookmark = &mut subscribed.copying.as_mut()?.bookmark;
+        let after = messages[..copied].last().map(|last| last.topic.clone());
+        if after.is_some() || partition > bookmark.partition {
+            *bookmark = RetainedBookmark { partition, after };
+        }
+        if is_last && copied == messages.len() {
+            self.crossed_out -= subscribed.crossed_out();
+            subscribed.copying = None;
+            self.filters.replace(slot, Some((subscribed, None)), Some((subscribed, None)));
+        }
+        Some(Outcome::Copied(copied as u32))
+    }
+
+    pub(super) fn cross_out(&mut self, slot: Slot, topic: &str) {
+        let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return };
+        for subscribed in &mut inbox.subscriptions {
+            if let Some(copying) = &mut subscribed.copying
+                && let Some(topics) = &mut copying.crossed_out
+                && filter_matches(&subscribed.filter, topic)
+            {
+                self.crossed_out += usize::from(topics.insert(xxh3_64(topic.as_bytes())));
+                if topics.len() > CROSSED_OUT_MAX || self.crossed_out > CROSSED_OUT_OF_GROUP_MAX {
+                    self.crossed_out -= topics.len();
+                    copying.crossed_out = None;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Subscriptions come and go. The messages that one has brought stay.
+
+use rollcall_types::{ClientId, Epoch};
+
+use crate::command::Subscription;
+use crate::outcome::Outcome;
+use crate::parts::inbox::Slot;
+use crate::parts::subscribed::Subscribed;
+use crate::state::InboxState;
+
+impl InboxState {
+    pub(crate) fn subscribe(&mut self, slot: Slot, subscriptions: &[Subscription]) -> Option<Outcome> {
+        let inbox = self.stored.inboxes.get_mut(slot)?;
+        let away_from = inbox.away_from();
+        if inbox.subscriptions.is_empty() {
+            // Most sessions subscribe once.
+            inbox.subscriptions.reserve_exact(subscriptions.len());
+        }
+        for mut new in subscriptions.iter().map(Subscribed::new) {
+            self.filters.intern(&mut new.filter);
+            match inbox.position_of(&new.filter) {
+                Ok(at) => {
+                    let old = &mut inbox.subscriptions[at];
+                    new.copying = new.copying.or_else(|| old.copying.take());
+                    self.crossed_out -= old.crossed_out();
+                    self.filters.replace(slot, Some((old, away_from)), Some((&new, away_from)));
+                    *old = new;
+                }
+                Err(at) => {
+                    self.filters.replace(slot, None, Some((&new, away_from)));
+                    inbox.subscriptions.insert(at, new);
+                }
+            }
+        }
+        // Where the routes were there already, SUBACK need not wait for anybody to hear of this entry.
+        self.note_route_changes();
+        Some(Outcome::Subscribed(self.stored.routes_changed_at))
+    }
+
+    pub(crate) fn unsubscribe(&mut self, slot: Slot, filters: &[impl AsRef<str>]) -> Option<Outcome> {
+        let inbox = self.stored.inboxes.get_mut(slot)?;
+        for filter in filters {
+            let Ok(at) = inbox.position_of(filter.as_ref()) else { continue };
+            let old = inbox.subscriptions.remove(at);
+            self.crossed_out -= old.crossed_out();
+            self.filters.replace(slot, Some((&old, inbox.away_from())), None);
+        }
+        Some(Outcome::Done)
+    }
+
+    pub(crate) fn revoke(&mut self, client_id: &ClientId, epoch: Epoch, filter: &str) -> Option<Outcome> {
+        let (slot, inbox) = self.inbox_of(client_id)?;
+        if inbox.connection.is_some() || inbox.epoch != epoch || inbox.position_of(filter).is_err() {
+            return None;
+        }
+        self.unsubscribe(slot, &[filter])
+    }
+}
