@@ -56,13 +56,8 @@ fn filled(
 ) -> io::Result<Page<Arc<Message>>> {
     let Page { items, next, more, missed_events } = page;
     let mut page = Page { items: Vec::with_capacity(items.len()), next, more, missed_events };
-    let (mut messages, mut bytes) = (messages.into_iter(), 0);
+    let mut messages = messages.into_iter();
     for Item { number, message: place, qos, retain, subscription_ids, shared, expires_in_ms, relay } in items {
-        // The state counts only the messages' bytes.
-        if bytes >= ANSWER_BYTES_MAX {
-            (page.next, page.more) = (number, true);
-            break;
-        }
         let message = place.and_then(|_| messages.next().flatten());
         if let (Some(place), None) = (place, &message) {
             let later = later.filter(|later| number < later.next);
@@ -72,9 +67,7 @@ fn filled(
                 _ => return Err(io::Error::other(format!("a needed message of entry {} is not here", place.index))),
             }
         }
-        let item = Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay };
-        bytes += item_bytes(&item);
-        page.items.push(item);
+        page.items.push(Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay });
     }
     Ok(page)
 }
