@@ -6,6 +6,7 @@
 use crate::{
     envelope::{FRAME_BYTES, Place},
     header::{ClusterId, DirectoryId, Header, HeaderError, Identity},
+    journal::record::{self as journal, Address, Commit, Head, Key},
     log::{
         record::{EntryDecoder, Extent, MARK_KEY, Mark, encode_entry, entry_key},
         witness,
@@ -181,4 +182,30 @@ fn a_snapshot_file_of_format_1_is_read_and_written_as_ever() {
     file[8..length].copy_from_slice(&sealed);
     let refusal = file::decode(GROUP, &file).unwrap_err();
     assert!(refusal.contains("format version 2 is newer"), "{refusal}");
+}
+
+#[test]
+fn journal_records_of_format_1_are_read_and_written_as_ever() {
+    let group = GroupId(100_003);
+    let address = Address { directory: DIRECTORY, segment: 300, offset: 70_000 };
+    let value = |is_excerpt| Head::Value(Key { group, index: 70_000, is_excerpt });
+    let (_, (_, entry)) = entries().remove(1);
+    let extent = Extent { first: 6, last: Some(log_id(300, 70_000)), purged: Some(log_id(2, 5)) };
+    let mark = Mark { revision: 9, extent, vote: Some(Vote::new(300, 2)), committed: Some(log_id(2, 7)) };
+    let commit = Commit { sequence: 1000, first_segment: 298, marks: vec![(group, mark)] };
+    let records = [
+        ("an entry", (value(false), journal::encode_entry(group, &entry).unwrap().parts.concat())),
+        ("an excerpt", (value(true), vec![6, 0])),
+        ("a commit", (Head::Commit(commit), Vec::new())),
+    ];
+    let encode = |(head, body): &(Head, Vec<u8>)| {
+        let mut bytes = Vec::new();
+        journal::encode(&mut bytes, address, head, body).unwrap();
+        bytes
+    };
+    hold("journal", &records, encode, |bytes| {
+        let sealed = &bytes[journal::LENGTH_BYTES..];
+        assert!(journal::decode(Address { offset: 0, ..address }, sealed).is_err(), "a record counts at one address");
+        journal::decode(address, sealed).map(|(head, body)| (head, body.to_vec())).unwrap()
+    });
 }

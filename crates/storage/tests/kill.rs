@@ -6,9 +6,9 @@
 #[path = "it/logs.rs"]
 mod logs;
 
-use logs::{begin, entry, log_id, open, read_all, sized_entry, snapshot_meta, vote};
+use logs::{begin, entry, log_id, open, open_with, read_all, sized_entry, snapshot_meta, vote};
 use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
-use rollcall_storage::{LogStore, SnapshotStore, Store};
+use rollcall_storage::{LogStore, SnapshotStore, Store, StoreConfig};
 use rollcall_types::GroupId;
 use std::{
     collections::BTreeMap,
@@ -21,15 +21,19 @@ use std::{
 const ROLE: &str = "ROLLCALL_STORAGE_CHILD";
 const DIRECTORY: &str = "ROLLCALL_STORAGE_DIRECTORY";
 const KILLS: u32 = 10;
-const GROUPS: u32 = 3;
+/// Three in the database, two in the journal.
+const GROUPS: [u32; 5] = [0, 1, 2, INBOXES.0, INBOXES.0 + 1];
+const INBOXES: GroupId = GroupId(100_000);
 
 fn main() -> ExitCode {
     match std::env::var(ROLE).as_deref() {
         Ok("writer") => runtime().block_on(write_until_killed()),
-        Ok("starved") => runtime().block_on(write_until_refused()),
+        Ok("starved") => runtime().block_on(write_until_refused(GroupId(1))),
+        Ok("starved journal") => runtime().block_on(write_until_refused(INBOXES)),
         _ => {
             runtime().block_on(nothing_acknowledged_is_lost_by_kills());
-            runtime().block_on(a_refused_write_ends_all_service_and_loses_nothing());
+            runtime().block_on(a_refused_write_ends_all_service_and_loses_nothing("starved", GroupId(1)));
+            runtime().block_on(a_refused_write_ends_all_service_and_loses_nothing("starved journal", INBOXES));
         }
     }
     ExitCode::SUCCESS
@@ -61,9 +65,11 @@ fn print(line: &str) {
 
 /// The child: in each group a window of appends, votes now and then, a purge behind it.
 async fn write_until_killed() {
-    let store = open(Path::new(&std::env::var(DIRECTORY).unwrap()));
+    // So small that kills meet compaction.
+    let config = StoreConfig { segment_bytes: 8 << 10, journal_slack_bytes: 32 << 10, ..StoreConfig::default() };
+    let store = open_with(Path::new(&std::env::var(DIRECTORY).unwrap()), config);
     let mut tasks = tokio::task::JoinSet::new();
-    for group in 0..GROUPS {
+    for group in GROUPS {
         let (log, snapshots) = store.group(GroupId(group)).unwrap();
         tasks.spawn(write_group(group, log, snapshots));
     }
@@ -94,6 +100,7 @@ async fn write_group(group: u32, mut log: LogStore, snapshots: SnapshotStore) {
                 log.purge(purged.log_id).await.unwrap();
             }
         }
+        log.release(&log.archived(0, usize::MAX).into_iter().map(|(index, _)| index).collect::<Vec<_>>());
         log.save_committed(Some(log_id(term, next - 1))).await.unwrap();
     }
 }
@@ -136,7 +143,7 @@ async fn nothing_acknowledged_is_lost_by_kills() {
 
 async fn check_after_kill(path: &Path, terms: &BTreeMap<(u32, u64), u64>, votes: &BTreeMap<u32, u64>) {
     let store: Store = open(path);
-    for group in 0..GROUPS {
+    for group in GROUPS {
         let (mut log, _) = store.group(GroupId(group)).unwrap();
         let acknowledged = *votes.get(&group).unwrap_or(&0);
         let term = log.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term);
@@ -159,9 +166,9 @@ async fn check_after_kill(path: &Path, terms: &BTreeMap<(u32, u64), u64>, votes:
 }
 
 /// The child under a file size limit: writes until an error, then says what the store says.
-async fn write_until_refused() {
+async fn write_until_refused(group: GroupId) {
     let store = open(Path::new(&std::env::var(DIRECTORY).unwrap()));
-    let (mut log, _) = store.group(GroupId(1)).unwrap();
+    let (mut log, _) = store.group(group).unwrap();
     let mut index = 0;
     loop {
         match begin(&mut log, vec![sized_entry(1, index, 3_000)]).await.await {
@@ -180,10 +187,10 @@ async fn write_until_refused() {
     print(&format!("later {} {} {} {}", health.is_err(), later.is_err(), vote.is_err(), read.is_err()));
 }
 
-async fn a_refused_write_ends_all_service_and_loses_nothing() {
+async fn a_refused_write_ends_all_service_and_loses_nothing(role: &str, group: GroupId) {
     let place = tempfile::tempdir().unwrap();
     // The limit lets writes fail with an error, as a full disk does; the signal for it is ignored.
-    let starved = child("starved", place.path(), Some("trap '' XFSZ; ulimit -f 4096")).spawn().unwrap();
+    let starved = child(role, place.path(), Some("trap '' XFSZ; ulimit -f 4096")).spawn().unwrap();
     let output = starved.wait_with_output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     let last = text.lines().rev().find_map(|line| line.strip_prefix("entry ")).unwrap().parse::<u64>().unwrap();
@@ -191,11 +198,12 @@ async fn a_refused_write_ends_all_service_and_loses_nothing() {
     assert!(text.lines().any(|line| line == "later true true true true"), "{text}");
     assert!(last > 50, "{last}");
     let store = open(place.path());
-    let (mut log, _) = store.group(GroupId(1)).unwrap();
+    let (mut log, _) = store.group(group).unwrap();
     let held = read_all(&mut log).await.unwrap();
     assert!(held.len() as u64 > last);
     for (index, held) in (0..=last).zip(&held) {
         assert_eq!(*held, sized_entry(1, index, 3_000));
     }
-    println!("test a_refused_write_ends_all_service_and_loses_nothing ... ok ({last} entries)");
+    begin(&mut log, vec![entry(1, held.len() as u64)]).await.await.unwrap();
+    println!("test a_refused_write_ends_all_service_and_loses_nothing ... ok ({group}, {last} entries)");
 }

@@ -7,6 +7,8 @@
 
 pub(crate) mod appender;
 pub(crate) mod archive;
+#[cfg(test)]
+mod crash_test;
 pub(crate) mod index;
 pub(crate) mod record;
 pub(crate) mod recovery;

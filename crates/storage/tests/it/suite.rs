@@ -11,7 +11,7 @@ use rollcall_storage::{
     DataDirectory, LogId, LogStore, Snapshot, SnapshotMeta, SnapshotStore, Store, StoreConfig, StoredMembership,
     TypeConfig,
 };
-use rollcall_types::GroupId;
+use rollcall_types::{GroupId, InboxGroup};
 use std::io;
 use tempfile::TempDir;
 
@@ -78,6 +78,7 @@ type Guard = (Store, TempDir);
 
 /// Every test of the suite gets a store in a directory of its own. A cache of no bytes sends the reads to the database.
 struct Fresh {
+    group: GroupId,
     group_cache_bytes: usize,
 }
 
@@ -86,7 +87,7 @@ impl StoreBuilder<TypeConfig, LogStore, Positions, Guard> for Fresh {
         let place = tempfile::tempdir().unwrap();
         let config = StoreConfig { group_cache_bytes: self.group_cache_bytes, ..StoreConfig::default() };
         let store = Store::open(&DataDirectory::open(place.path()).unwrap(), config).unwrap();
-        let (log, snapshots) = store.group(GroupId(1)).unwrap();
+        let (log, snapshots) = store.group(self.group).unwrap();
         let positions = Positions { applied: None, membership: StoredMembership::default(), snapshots };
         Ok(((store, place), log, positions))
     }
@@ -94,10 +95,15 @@ impl StoreBuilder<TypeConfig, LogStore, Positions, Guard> for Fresh {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_store_passes_openrafts_suite_from_memory() {
-    Suite::test_all(Fresh { group_cache_bytes: 1 << 20 }).await.unwrap();
+    Suite::test_all(Fresh { group: GroupId(1), group_cache_bytes: 1 << 20 }).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_store_passes_openrafts_suite_from_the_database() {
-    Suite::test_all(Fresh { group_cache_bytes: 0 }).await.unwrap();
+    Suite::test_all(Fresh { group: GroupId(1), group_cache_bytes: 0 }).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_store_passes_openrafts_suite_from_the_journal() {
+    Suite::test_all(Fresh { group: GroupId::inboxes(InboxGroup(0)), group_cache_bytes: 0 }).await.unwrap();
 }
