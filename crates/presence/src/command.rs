@@ -89,6 +89,8 @@ pub enum Operation {
         /// Session expiry in seconds after the connection's end; 0: the session is over, or will be with its connection.
         session_expiry_s: u32,
     },
+    /// As [`Operation::GuardedClaim`], and the outcome tells which session the connection has. Since format version 6.
+    SessionClaim(Box<ClaimDetails>),
 }
 
 impl Operation {
@@ -99,6 +101,7 @@ impl Operation {
             Operation::Claim(_) | Operation::Release { .. } | Operation::Kick { .. } => 1,
             Operation::ChangeKeepAlive { .. } => 2,
             Operation::GuardedClaim(_) | Operation::ChangeSessionExpiry { .. } => 3,
+            Operation::SessionClaim(_) => 6,
         }
     }
 }

@@ -61,6 +61,7 @@ pub fn epochs_only_grow(state: &PartitionState) -> Result<(), Violation> {
         holds(NAME, record.epoch <= state.last_epoch, || {
             format!("{client_id} has epoch {} ahead of the counter {}", record.epoch, state.last_epoch)
         })?;
+        holds(NAME, record.session <= record.epoch, || format!("the session of {client_id} began after its claim"))?;
         let other = holders.insert(record.epoch, client_id);
         holds(NAME, other.is_none(), || format!("{client_id} shares epoch {} with another client", record.epoch))?;
     }

@@ -19,6 +19,7 @@ mod page;
 mod query;
 mod record;
 mod records;
+mod sessions;
 mod state;
 mod stored_v1;
 mod timeline;
@@ -31,6 +32,7 @@ pub use feed::{FEED_AGE_MS_MAX_DEFAULT, FEED_ENTRIES_MAX_DEFAULT, Feed, FeedEntr
 pub use outcome::{Displaced, Outcome, Refusal, Status};
 pub use page::{ClientFacts, ClientFilter, ClientPage, ClientPageLimits, PagePlace};
 pub use record::{Offline, Record, SESSION_NEVER_EXPIRES_S};
+pub use sessions::SessionEpochs;
 pub use state::{PartitionLimits, PartitionState};
 pub use stored_v1::{FeedEntryV1, PartitionStateV1};
 pub use transitions::restore::{RESTORED_EPOCHS_SKIPPED, RestoredClient};

@@ -30,13 +30,26 @@ pub enum Outcome {
     Refused(Refusal),
     /// The claim has another keep-alive on record, or another session expiry. Since format version 2.
     Changed,
+    /// A [`crate::Operation::SessionClaim`] holds. Since format version 6.
+    SessionClaimed {
+        /// The new epoch.
+        epoch: Epoch,
+        /// The online claim it displaced, if there was one.
+        displaced: Option<Displaced>,
+        /// See [`crate::Record::session`].
+        session: Epoch,
+    },
 }
 
 impl Outcome {
     /// The oldest format version that can say it.
     #[must_use]
     pub fn format_version(&self) -> u8 {
-        if *self == Outcome::Changed { 2 } else { 1 }
+        match self {
+            Outcome::SessionClaimed { .. } => 6,
+            Outcome::Changed => 2,
+            _ => 1,
+        }
     }
 }
 

@@ -17,6 +17,9 @@ pub struct Record {
     pub(crate) owner: Owner,
     pub(crate) facts: ConnectionFacts,
     pub(crate) presence: Presence,
+    /// Stored behind the state (`sessions.rs`).
+    #[serde(skip)]
+    pub(crate) session: Epoch,
 }
 
 /// The two halves of a record that are never needed together.
@@ -76,13 +79,14 @@ impl Record {
         facts: ConnectionFacts,
         displaced: Option<Displaced>,
         before: Option<Offline>,
+        session: Epoch,
     ) -> (ClientId, Record) {
         let will = details.will.map(Box::new);
         let presence = match before {
             Some(Offline { at, reason }) => Presence::Returned { number, will, at, reason },
             None => Presence::Online { number, will, displaced: displaced.map(Box::new) },
         };
-        (details.client_id, Record { epoch, owner, facts, presence })
+        (details.client_id, Record { epoch, owner, facts, presence, session })
     }
 
     /// Whether the claim holds.
@@ -102,6 +106,20 @@ impl Record {
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
+    }
+
+    /// The epoch with which the session of the last claim began. 0 for a session out of a backup, and for one that a
+    /// claim of an earlier format began or took.
+    #[must_use]
+    pub fn session(&self) -> Epoch {
+        self.session
+    }
+
+    /// The session that this claim would go on with; `None` where it begins one.
+    pub(crate) fn session_resumed_by(&self, claim: &ClaimDetails, now: ClusterTime) -> Option<Epoch> {
+        // A session with expiry 0 ends with the connection that the claim displaces.
+        let is_kept = self.keeps_session(now) || (self.online() && self.session_expiry_s() > 0);
+        (is_kept && !claim.clean_start && self.username() == claim.username).then_some(self.session)
     }
 
     /// Whether it is this claim of this owner's that holds.

@@ -277,7 +277,7 @@ mod tests {
         };
         let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
         let presence = Presence::Offline { at: ClusterTime(2), reason: DisconnectReason::Normal, will_due: None };
-        Record { epoch: Epoch(epoch), owner, facts: ConnectionFacts::from(facts), presence }
+        Record { epoch: Epoch(epoch), owner, facts: ConnectionFacts::from(facts), presence, session: Epoch(0) }
     }
 
     fn id(number: u32) -> ClientId {

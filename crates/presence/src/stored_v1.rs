@@ -101,7 +101,13 @@ impl From<RecordV1> for Record {
             protocol: record.protocol,
             clean_start: record.clean_start,
         };
-        Record { epoch: record.epoch, owner: record.owner, facts: facts.into(), presence: record.presence }
+        Record {
+            epoch: record.epoch,
+            owner: record.owner,
+            facts: facts.into(),
+            presence: record.presence,
+            session: Epoch(0),
+        }
     }
 }
 

@@ -369,3 +369,17 @@ fn a_partitions_log_of_format_1_is_applied_as_ever() {
     ];
     apply_log("partition", Partition::new(PartitionId(3), LIMITS), NOW, &log);
 }
+
+#[test]
+fn the_sessions_of_a_partition_are_stored_in_format_6() {
+    let mut partition = Partition::new(PartitionId(3), LIMITS);
+    let Operation::Claim(details) = claim("b") else { unreachable!() };
+    let operations = vec![claim("a"), Operation::SessionClaim(details)];
+    let batches = vec![Batch { owner: BY, first: OperationNumber(1), operations }];
+    let presence = PartitionCommand { at: ClusterTime(1000), batches, housekeeping: Vec::new() };
+    partition.apply(LogIndex(1), PartitionEntry { presence, retained: RetainedCommand::default(), restore: None });
+    let written = [("the state of a partition", Replicated::encode(&partition).unwrap())];
+    let stored = stored_in(6, "partition-sessions", &written).remove(0);
+    assert_eq!((stored[0], hex(&stored)), (6, hex(&written[0].1)));
+    assert_eq!(<Partition as Replicated>::decode(&stored).unwrap(), partition);
+}

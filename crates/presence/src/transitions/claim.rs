@@ -8,21 +8,34 @@ use crate::{
 };
 use rollcall_types::{ClientId, DisconnectReason, Epoch, OperationNumber, Owner};
 
-/// What of a client no other account may take over, where accounts are bound.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Guarded {
-    /// Its connection alone: the rule of format versions 1 and 2.
-    Connection,
-    /// Its session as well, which another account would discard, with the will that waits.
+/// The rules that a claim is applied by. Each kind adds to the one before.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum ClaimKind {
+    /// Where accounts are bound, no other account may take the connection over.
+    Plain,
+    /// Nor the session, which another account would discard, with the will that waits.
+    Guarded,
+    /// The session is known by the epoch with which it began.
     Session,
+}
+
+impl ClaimKind {
+    fn outcome(self, record: &Record, displaced: Option<Displaced>) -> Outcome {
+        let Record { epoch, session, .. } = *record;
+        match self {
+            ClaimKind::Plain | ClaimKind::Guarded => Outcome::Claimed { epoch, displaced },
+            ClaimKind::Session => Outcome::SessionClaimed { epoch, displaced, session },
+        }
+    }
 }
 
 impl PartitionState {
     /// Applies an operation whose number is the next one.
     pub(crate) fn apply_operation(&mut self, owner: Owner, number: OperationNumber, operation: Operation) -> Outcome {
         match operation {
-            Operation::Claim(details) => self.claim(owner, number, *details, Guarded::Connection),
-            Operation::GuardedClaim(details) => self.claim(owner, number, *details, Guarded::Session),
+            Operation::Claim(details) => self.claim(owner, number, *details, ClaimKind::Plain),
+            Operation::GuardedClaim(details) => self.claim(owner, number, *details, ClaimKind::Guarded),
+            Operation::SessionClaim(details) => self.claim(owner, number, *details, ClaimKind::Session),
             Operation::Release { client_id, epoch, reason } => {
                 // Only the owner releases: nobody else can know that its connection ended.
                 self.end_current(&client_id, reason, |record| record.owner == owner && record.epoch == epoch)
@@ -57,12 +70,15 @@ impl PartitionState {
 
     /// Answers an operation whose number was applied before; changes nothing.
     pub(crate) fn answer_retry(&self, owner: Owner, number: OperationNumber, operation: &Operation) -> Outcome {
+        let claimed = |details: &ClaimDetails, kind: ClaimKind| {
+            let record = self.records.get(details.client_id.as_str());
+            let held = record.and_then(|record| Some(kind.outcome(record, record.answers_retry(owner, number)?)));
+            held.unwrap_or(Outcome::ClaimedAndGone)
+        };
         match operation {
-            Operation::Claim(details) | Operation::GuardedClaim(details) => {
-                let record = self.records.get(details.client_id.as_str());
-                let held = record.and_then(|r| r.answers_retry(owner, number).map(|displaced| (r.epoch, displaced)));
-                held.map_or(Outcome::ClaimedAndGone, |(epoch, displaced)| Outcome::Claimed { epoch, displaced })
-            }
+            Operation::Claim(details) => claimed(details, ClaimKind::Plain),
+            Operation::GuardedClaim(details) => claimed(details, ClaimKind::Guarded),
+            Operation::SessionClaim(details) => claimed(details, ClaimKind::Session),
             Operation::Release { .. } | Operation::Kick { .. } => Outcome::NotCurrent,
             // A claim that holds now held when this was applied.
             Operation::ChangeKeepAlive { client_id, epoch, .. } => {
@@ -81,25 +97,27 @@ impl PartitionState {
         }
     }
 
-    fn claim(&mut self, owner: Owner, number: OperationNumber, details: ClaimDetails, guarded: Guarded) -> Outcome {
+    fn claim(&mut self, owner: Owner, number: OperationNumber, details: ClaimDetails, kind: ClaimKind) -> Outcome {
         let now = self.timeline.time;
         let (records, mut endings) = self.endings();
         let mut displaced = None;
         let mut prev_epoch = None;
         let mut before = None;
+        let mut resumed = None;
         if let Some(record) = records.get_mut(details.client_id.as_str()) {
             prev_epoch = Some(record.epoch);
-            let is_guarded = record.online() || (guarded == Guarded::Session && record.keeps_session(now));
+            let is_guarded = record.online() || (kind >= ClaimKind::Guarded && record.keeps_session(now));
             if is_guarded && details.bind_account && record.username() != details.username {
                 return Outcome::Refused(Refusal::OtherAccount);
             }
+            resumed = record.session_resumed_by(&details, now);
             if record.online() {
                 displaced = Some(Displaced { owner: record.owner, epoch: record.epoch });
                 let reason = reason_of_takeover(details.clean_start);
                 let successor = Successor::Connection { clean_start: details.clean_start };
                 endings.end(&details.client_id, record, reason, successor);
             } else {
-                before = record.offline().filter(|_| guarded == Guarded::Session);
+                before = record.offline().filter(|_| kind >= ClaimKind::Guarded);
                 endings.settle_waiting_will(&details.client_id, record, details.clean_start);
             }
         }
@@ -107,10 +125,12 @@ impl PartitionState {
         let epoch = self.last_epoch;
         let facts = ConnectionFacts::of(&details, self.timeline.time, prev_epoch);
         self.timeline.record(&details.client_id, (epoch, owner), Transition::Connected, Some(&facts));
-        let (client_id, record) = Record::claimed(details, (epoch, owner, number), facts, displaced, before);
+        let session = if kind == ClaimKind::Session { resumed.unwrap_or(epoch) } else { Epoch(0) };
+        let (client_id, record) = Record::claimed(details, (epoch, owner, number), facts, displaced, before, session);
+        let outcome = kind.outcome(&record, displaced);
         self.records.insert(client_id, record);
         self.online = self.online.saturating_add(1);
-        Outcome::Claimed { epoch, displaced }
+        outcome
     }
 
     /// Ends the client's online claim if `concerns` says that it is the one meant.

@@ -34,6 +34,7 @@ impl PartitionState {
         let PartitionState { last_epoch, records, mut wills, real_time, .. } = self;
         let clients = records.into_all().map(move |(client_id, mut record)| {
             let waiting = record.will_due().and_then(|due| wills.take(due, record.epoch));
+            record.session = Epoch(0);
             // The new cluster's time begins with what clocks say.
             if let Presence::Offline { at, will_due, .. } = &mut record.presence {
                 *at = real_time.at(*at);

@@ -210,7 +210,7 @@ impl Moment {
                     Outcome::Refused(Refusal::Fenced) => self.state.is_fenced(*by),
                     Outcome::Refused(Refusal::Gap { expected }) => number == behind_gap && expected.0 == number - 1,
                     Outcome::NotCurrent => matches!(operation, Operation::Release { .. }),
-                    Outcome::Claimed { .. } => {
+                    Outcome::Claimed { .. } | Outcome::SessionClaimed { .. } => {
                         is_true(&outcome, *by, &operation, &self.state, &state)
                             && self.holds_claim_numbered(*by, number, &operation)
                     }
@@ -224,7 +224,7 @@ impl Moment {
 
     /// Whether the incarnation's present claim of the client was made by this operation: the last claim it delivered.
     fn holds_claim_numbered(&self, by: Owner, number: u64, operation: &Operation) -> bool {
-        let Operation::Claim(claim) = operation else { return false };
+        let (Operation::Claim(claim) | Operation::SessionClaim(claim)) = operation else { return false };
         let held = self.state.claims_of(by).any(|(id, _)| *id == claim.client_id);
         let later = self.delivered[&by].iter().skip(usize::try_from(number).unwrap()).any(|later| later == operation);
         held && !later
@@ -260,10 +260,11 @@ fn claim_of(id: usize) -> Operation {
     if CLIENTS[id] == "bus" {
         claim.will = Some(will("bye", WILL_DELAY_S));
         claim.session_expiry_s = 10 * WILL_DELAY_S;
+        Operation::SessionClaim(Box::new(claim))
     } else {
         claim.will = Some(will("bye", 0));
+        Operation::Claim(Box::new(claim))
     }
-    Operation::Claim(Box::new(claim))
 }
 
 fn release_of(id: usize, epoch: Epoch) -> Operation {
@@ -279,7 +280,9 @@ fn is_true(
     after: &PartitionState,
 ) -> bool {
     let id = match operation {
-        Operation::Claim(claim) | Operation::GuardedClaim(claim) => claim.client_id.as_str(),
+        Operation::Claim(claim) | Operation::GuardedClaim(claim) | Operation::SessionClaim(claim) => {
+            claim.client_id.as_str()
+        }
         Operation::Release { client_id, .. }
         | Operation::Kick { client_id, .. }
         | Operation::ChangeKeepAlive { client_id, .. }
@@ -292,6 +295,12 @@ fn is_true(
             let held = now.is_some_and(|r| r.online() && r.owner() == by && r.epoch() == *epoch);
             let retried = held_before == Some((by, *epoch));
             held && !after.is_fenced(by) && (retried || displaced.map(|old| (old.owner, old.epoch)) == held_before)
+        }
+        // No session expires in this world, whatever becomes of its nodes.
+        &Outcome::SessionClaimed { epoch, displaced, session } => {
+            let entries = after.feed().after(None, usize::MAX).unwrap();
+            let first = entries.iter().find(|entry| entry.client_id.as_str() == id).unwrap();
+            session == first.epoch && is_true(&Outcome::Claimed { epoch, displaced }, by, operation, before, after)
         }
         Outcome::Ended { owner, epoch } => {
             let meant = matches!(operation, Operation::Release { epoch: named, .. } if named == epoch && *owner == by);

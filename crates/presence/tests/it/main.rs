@@ -12,6 +12,7 @@ mod notation;
 mod pages;
 mod properties;
 mod restoring;
+mod sessions;
 mod snapshots;
 mod stored;
 mod transcripts;

@@ -54,7 +54,7 @@ fn measure() -> u64 {
             id_bytes += u64::try_from(claim.client_id.as_str().len()).unwrap();
             claim.username = format!("user{}", number % 1000);
             claim.peer = format!("192.168.100.{}:{}", number % 256, 10_000 + number % 50_000);
-            Operation::Claim(Box::new(claim))
+            Operation::SessionClaim(Box::new(claim))
         });
         let batch = Batch { owner: owner(1, 1), first: OperationNumber(first + 1), operations: operations.collect() };
         world.apply_unchecked(world.command(vec![batch], Vec::new()));

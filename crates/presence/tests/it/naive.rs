@@ -33,6 +33,10 @@ pub(crate) struct Claim {
     pub(crate) will_due: Option<u64>,
     /// How the connection before it ended, where that is kept.
     pub(crate) before: Option<(u64, DisconnectReason)>,
+    /// It asked which session it has.
+    asked: bool,
+    /// It went on with the session of the claim before it.
+    resumed: bool,
     number: u64,
     displaced: Option<Displaced>,
     facts: ConnectionFacts,
@@ -81,7 +85,28 @@ impl Naive {
         numbered.map(|(number, operation)| self.operate(owner, number, operation)).collect()
     }
 
+    /// Goes back through the client's claims to the one that began its session.
+    pub(crate) fn session(&self, id: &str) -> Epoch {
+        let mut claims = self.claims.iter().rev().filter(|claim| claim.details.client_id.as_str() == id);
+        let first = claims.find(|claim| !claim.resumed).unwrap();
+        if first.asked { first.epoch } else { Epoch(0) }
+    }
+
     fn operate(&mut self, owner: Owner, number: u64, operation: Operation) -> Outcome {
+        let Operation::SessionClaim(details) = operation.clone() else { return self.decide(owner, number, operation) };
+        let id = details.client_id.as_str();
+        let kept = self.last_claim(id).filter(|last| last.details.session_expiry_s > 0 && self.has_session(last));
+        let resumed = !details.clean_start && kept.is_some_and(|last| last.details.username == details.username);
+        let made = self.claims.len();
+        let outcome = self.decide(owner, number, operation);
+        if let Some(new) = self.claims.get_mut(made) {
+            (new.asked, new.resumed) = (true, resumed);
+        }
+        let Outcome::Claimed { epoch, displaced } = outcome else { return outcome };
+        Outcome::SessionClaimed { epoch, displaced, session: self.session(id) }
+    }
+
+    fn decide(&mut self, owner: Owner, number: u64, operation: Operation) -> Outcome {
         if self.is_dead(owner) {
             return Outcome::Refused(Refusal::Fenced);
         }
@@ -91,7 +116,9 @@ impl Naive {
         }
         if number < expected {
             let details = match operation {
-                Operation::Claim(details) | Operation::GuardedClaim(details) => details,
+                Operation::Claim(details) | Operation::GuardedClaim(details) | Operation::SessionClaim(details) => {
+                    details
+                }
                 Operation::ChangeSessionExpiry { client_id, epoch, session_expiry_s } => {
                     let last = self.last_claim(client_id.as_str()).filter(|claim| claim.epoch == epoch);
                     let stands = last.is_some_and(|claim| claim.details.session_expiry_s == session_expiry_s);
@@ -112,7 +139,7 @@ impl Naive {
         self.last_numbers.insert(owner, number);
         match operation {
             Operation::Claim(details) => self.claim(owner, number, *details, None),
-            Operation::GuardedClaim(details) => {
+            Operation::GuardedClaim(details) | Operation::SessionClaim(details) => {
                 let left = self.last_claim(details.client_id.as_str()).is_some_and(|last| {
                     last.details.username != details.username && last.end.is_some() && self.has_session(last)
                 });
@@ -199,7 +226,19 @@ impl Naive {
         };
         let facts = ConnectionFacts::from(facts);
         self.tell(&id, (epoch, owner), Transition::Connected, Some(&facts));
-        self.claims.push(Claim { epoch, owner, details, end: None, will_due: None, before, number, displaced, facts });
+        self.claims.push(Claim {
+            epoch,
+            owner,
+            details,
+            end: None,
+            will_due: None,
+            before,
+            asked: false,
+            resumed: false,
+            number,
+            displaced,
+            facts,
+        });
         Outcome::Claimed { epoch, displaced }
     }
 

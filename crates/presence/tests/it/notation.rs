@@ -85,6 +85,7 @@ fn parse_operation(text: &str) -> Operation {
     match words.as_slice() {
         ["claim", id, facts @ ..] => Operation::Claim(Box::new(parse_claim(id, facts))),
         ["guarded", "claim", id, facts @ ..] => Operation::GuardedClaim(Box::new(parse_claim(id, facts))),
+        ["session", "claim", id, facts @ ..] => Operation::SessionClaim(Box::new(parse_claim(id, facts))),
         ["expire", id, "epoch", epoch, "after", seconds] => Operation::ChangeSessionExpiry {
             client_id: client(id),
             epoch: Epoch(number(epoch)),
@@ -144,6 +145,9 @@ pub(crate) fn write_outcome(outcome: &Outcome) -> String {
         Outcome::Claimed { epoch, displaced: None } => format!("claimed under epoch {epoch}"),
         Outcome::Claimed { epoch, displaced: Some(old) } => {
             format!("claimed under epoch {epoch}, displacing epoch {} of {}", old.epoch, write_owner(old.owner))
+        }
+        &Outcome::SessionClaimed { epoch, displaced, session } => {
+            format!("{}, session {session}", write_outcome(&Outcome::Claimed { epoch, displaced }))
         }
         Outcome::ClaimedAndGone => "claimed and gone".to_owned(),
         Outcome::Ended { owner, epoch } => format!("ended epoch {epoch} of {}", write_owner(*owner)),

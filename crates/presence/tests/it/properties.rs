@@ -41,7 +41,7 @@ struct BatchSketch {
 
 #[derive(Clone, Debug)]
 enum OperationSketch {
-    Claim { id: usize, user: usize, bind: Bind, clean: bool, expiry_s: u32, will_delay_s: Option<u32> },
+    Claim { id: usize, user: usize, bind: Bind, asks: bool, clean: bool, expiry_s: u32, will_delay_s: Option<u32> },
     Release { id: usize, epochs_back: u64, reason: DisconnectReason },
     Kick { id: usize, epochs_back: Option<u64> },
     ChangeKeepAlive { id: usize, epochs_back: u64, keep_alive_s: u16 },
@@ -68,11 +68,12 @@ fn operations() -> impl Strategy<Value = OperationSketch> {
     let delay = prop_oneof![Just(None), sample::select(vec![0, 1, 2, 5]).prop_map(Some)];
     let expiry = sample::select(vec![0, 1, 3, 8, u32::MAX]);
     let bind = sample::select(vec![Bind::Nothing, Bind::Connections, Bind::Sessions]);
-    let claim = (id.clone(), 0..USERS.len(), bind, any::<bool>(), expiry.clone(), delay).prop_map(
-        |(id, user, bind, clean, expiry_s, will_delay_s)| OperationSketch::Claim {
+    let claim = (id.clone(), 0..USERS.len(), bind, any::<(bool, bool)>(), expiry.clone(), delay).prop_map(
+        |(id, user, bind, (asks, clean), expiry_s, will_delay_s)| OperationSketch::Claim {
             id,
             user,
             bind,
+            asks,
             clean,
             expiry_s,
             will_delay_s,
@@ -151,7 +152,7 @@ fn operation(sketch: OperationSketch, by: Owner, naive: &Naive) -> Operation {
     let held: Vec<&str> = naive.online().filter(|c| c.owner == by).map(|c| c.details.client_id.as_str()).collect();
     let one_held = |id: usize| if held.is_empty() { CLIENTS[id] } else { held[id % held.len()] };
     match sketch {
-        OperationSketch::Claim { id, user, bind, clean, expiry_s, will_delay_s } => {
+        OperationSketch::Claim { id, user, bind, asks, clean, expiry_s, will_delay_s } => {
             let mut claim = details(CLIENTS[id]);
             claim.username = USERS[user].to_owned();
             claim.bind_account = !matches!(bind, Bind::Nothing);
@@ -159,6 +160,7 @@ fn operation(sketch: OperationSketch, by: Owner, naive: &Naive) -> Operation {
             claim.session_expiry_s = expiry_s;
             claim.will = will_delay_s.map(|delay_s| will("bye", delay_s));
             match bind {
+                _ if asks => Operation::SessionClaim(Box::new(claim)),
                 Bind::Nothing | Bind::Connections => Operation::Claim(Box::new(claim)),
                 Bind::Sessions => Operation::GuardedClaim(Box::new(claim)),
             }
@@ -215,6 +217,9 @@ fn any_sequence_of_commands_does_what_the_naive_model_does() {
     let expected = BTreeSet::from([
         "claimed",
         "displaced",
+        "session begun",
+        "session resumed",
+        "earlier session resumed",
         "gone",
         "ended",
         "changed",
@@ -239,6 +244,9 @@ fn kind(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Claimed { displaced: None, .. } => "claimed",
         Outcome::Claimed { displaced: Some(_), .. } => "displaced",
+        Outcome::SessionClaimed { session: Epoch(0), .. } => "earlier session resumed",
+        Outcome::SessionClaimed { epoch, session, .. } if epoch == session => "session begun",
+        Outcome::SessionClaimed { .. } => "session resumed",
         Outcome::ClaimedAndGone => "gone",
         Outcome::Ended { .. } => "ended",
         Outcome::Changed => "changed",
@@ -270,6 +278,7 @@ fn compare(world: &World, naive: &Naive, limits: PartitionLimits) {
             continue;
         };
         assert_eq!(record.owner(), claim.owner);
+        assert_eq!(record.session(), naive.session(id));
         assert_eq!(record.username(), claim.details.username);
         assert_eq!(record.keep_alive_s(), claim.details.keep_alive_s);
         assert_eq!(record.offline().map(|offline| (offline.at.0, offline.reason)), claim.end);

@@ -133,7 +133,7 @@ fn every_outcome_of_format_1_is_read_and_written_as_ever() {
         Outcome::Refused(Refusal::Fenced) => "outcome: refused, the incarnation is fenced",
         Outcome::Refused(Refusal::OtherAccount) => "outcome: refused, another account holds it",
         Outcome::Refused(Refusal::Gap { .. }) => "outcome: refused, numbers are missing",
-        Outcome::Changed => "not of format 1",
+        Outcome::Changed | Outcome::SessionClaimed { .. } => "not of format 1",
     });
 }
 

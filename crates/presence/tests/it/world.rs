@@ -66,7 +66,11 @@ impl World {
 }
 
 pub(crate) fn round_trip(state: &PartitionState) -> PartitionState {
-    postcard::from_bytes(&postcard::to_allocvec(state).unwrap()).unwrap()
+    let bytes = postcard::to_allocvec(&(state, state.session_epochs())).unwrap();
+    match postcard::from_bytes::<(PartitionState, _)>(&bytes).unwrap() {
+        (state, Some(sessions)) => state.with_session_epochs(sessions).unwrap(),
+        (state, None) => state,
+    }
 }
 
 pub(crate) fn owner(node: u64, incarnation: u64) -> Owner {

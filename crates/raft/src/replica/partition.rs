@@ -7,8 +7,8 @@
 use crate::{
     backup::restore::{PartitionRestore, RestoreOutcome, RestorePart},
     payload::{
-        self, BACKUP_FORMAT_VERSION, COMMAND_FORMAT_VERSION, FORMAT_VERSION, PARTITION_FORMAT_VERSION, PayloadError,
-        REAL_TIME_FORMAT_VERSION,
+        self, BACKUP_FORMAT_VERSION, COMMAND_FORMAT_VERSION, FORMAT_VERSION, INBOX_FORMAT_VERSION,
+        PARTITION_FORMAT_VERSION, PayloadError, REAL_TIME_FORMAT_VERSION,
     },
     replica::Replicated,
 };
@@ -104,8 +104,11 @@ impl Replicated for Partition {
 
     fn encode(&self) -> Result<Vec<u8>, PayloadError> {
         let retained = (!self.retained.is_untouched(), &self.retained);
+        let whole = (&self.presence, &self.retained, &self.restored, self.presence.real_time());
+        if let Some(sessions) = self.presence.session_epochs() {
+            return payload::encode_as(INBOX_FORMAT_VERSION, &(whole, sessions));
+        }
         if !self.presence.real_time().is_unused() {
-            let whole = (&self.presence, &self.retained, &self.restored, self.presence.real_time());
             return payload::encode_as(REAL_TIME_FORMAT_VERSION, &whole);
         }
         let of_restore = if self.restored.is_some() { BACKUP_FORMAT_VERSION } else { FORMAT_VERSION };
@@ -119,7 +122,14 @@ impl Replicated for Partition {
                 let (presence, retained) = payload::decode_body_with_tail::<PartitionStateV1, _>(body)?;
                 (presence.into(), retained, None)
             }
-            (REAL_TIME_FORMAT_VERSION.., body) => {
+            (INBOX_FORMAT_VERSION.., body) => {
+                let (presence, retained, restored, real_time, sessions) =
+                    payload::decode_body::<(PartitionState, _, _, _, _)>(body)?;
+                let unfit = || PayloadError::Malformed("records and sessions differ in number".to_owned());
+                let presence = presence.with_session_epochs(sessions).ok_or_else(unfit)?;
+                (presence.with_real_time(real_time), Some(retained), restored)
+            }
+            (REAL_TIME_FORMAT_VERSION, body) => {
                 let (presence, retained, restored, real_time) =
                     payload::decode_body::<(PartitionState, _, _, _)>(body)?;
                 (presence.with_real_time(real_time), Some(retained), restored)
@@ -141,10 +151,8 @@ impl Replicated for Partition {
 
     fn encode_outcome(outcome: &PartitionOutcome) -> Result<Vec<u8>, PayloadError> {
         let retained = (!outcome.retained.is_empty(), &outcome.retained);
-        let version = match outcome.restore {
-            Some(_) => BACKUP_FORMAT_VERSION,
-            None => version_of_outcomes(outcome.presence.iter().flatten()),
-        };
+        let of_restore = if outcome.restore.is_some() { BACKUP_FORMAT_VERSION } else { FORMAT_VERSION };
+        let version = version_of_outcomes(outcome.presence.iter().flatten()).max(of_restore);
         payload::encode_with_tails(version, &outcome.presence, retained, outcome.restore.as_ref())
     }
 }

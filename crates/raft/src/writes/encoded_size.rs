@@ -10,7 +10,9 @@ const FIXED_BYTES: usize = 64;
 /// An upper bound, within a few bytes a field, of the operation's encoded size.
 pub(crate) fn operation_bytes(operation: &Operation) -> usize {
     match operation {
-        Operation::Claim(details) | Operation::GuardedClaim(details) => claim_bytes(details),
+        Operation::Claim(details) | Operation::GuardedClaim(details) | Operation::SessionClaim(details) => {
+            claim_bytes(details)
+        }
         Operation::Release { client_id, .. }
         | Operation::Kick { client_id, .. }
         | Operation::ChangeKeepAlive { client_id, .. }

@@ -30,6 +30,8 @@ use tracing::{Instrument as _, Span};
 /// The format version since which a claim may guard a session that was left, and a session's expiry may change.
 pub(crate) const GUARDED_CLAIMS: u8 = 3;
 
+type ClaimOperation = fn(Box<ClaimDetails>) -> Operation;
+
 /// Operations that wait, over all partitions of this incarnation.
 #[derive(Default)]
 pub(crate) struct Outstanding {
@@ -125,7 +127,7 @@ impl OperationQueue {
                 received.push(more);
             }
             waiting.extend(received.drain(..));
-            let operations = batch_of(&waiting, self.groups.writes(GUARDED_CLAIMS));
+            let operations = batch_of(&waiting, self.claim_operation());
             let count = operations.len();
             let batch = Batch { owner: self.owner, first: OperationNumber(next), operations };
             let mutant_since = Mutant::RetryUnderNewNumber.is_on().then(tokio::time::Instant::now);
@@ -159,6 +161,17 @@ impl OperationQueue {
             refuse(queued);
         }
         self.outstanding.done(left);
+    }
+
+    /// The newest kind of claim that the cluster is ready for.
+    fn claim_operation(&self) -> ClaimOperation {
+        if self.groups.inboxes_founded() {
+            Operation::SessionClaim
+        } else if self.groups.writes(GUARDED_CLAIMS) {
+            Operation::GuardedClaim
+        } else {
+            Operation::Claim
+        }
     }
 
     /// The span of the batch, where a CONNECT in it is traced.
@@ -258,24 +271,23 @@ pub(crate) fn propose_reply(answer: ProposeAnswer) -> ProposeReply {
 }
 
 /// As many of those that wait, from the first on, as a batch may hold.
-fn batch_of(waiting: &VecDeque<Queued>, guarded: bool) -> Vec<Operation> {
+fn batch_of(waiting: &VecDeque<Queued>, claim: ClaimOperation) -> Vec<Operation> {
     let mut bytes = 0;
     let mut operations = Vec::new();
     for queued in waiting.iter().take(BATCH_OPERATIONS_MAX) {
         if bytes >= BATCH_BYTES_MAX {
             break;
         }
-        let operation = operation(queued, guarded);
+        let operation = operation(queued, claim);
         bytes += operation_bytes(&operation);
         operations.push(operation);
     }
     operations
 }
 
-fn operation(queued: &Queued, guarded: bool) -> Operation {
+fn operation(queued: &Queued, claim: ClaimOperation) -> Operation {
     match queued {
-        Queued::Claim(details, ..) if guarded => Operation::GuardedClaim(details.clone()),
-        Queued::Claim(details, ..) => Operation::Claim(details.clone()),
+        Queued::Claim(details, ..) => claim(details.clone()),
         Queued::Release { client_id, epoch, reason, .. } => {
             Operation::Release { client_id: client_id.clone(), epoch: *epoch, reason: *reason }
         }
@@ -297,6 +309,9 @@ fn answer(queued: Queued, outcome: Outcome) -> Option<Queued> {
         Queued::Claim(details, reply, _) => {
             let result = match outcome {
                 Outcome::Claimed { epoch, displaced } => Ok(ClaimGranted { epoch, displaced, session: None }),
+                Outcome::SessionClaimed { epoch, displaced, session } => {
+                    Ok(ClaimGranted { epoch, displaced, session: Some(session) })
+                }
                 Outcome::ClaimedAndGone | Outcome::Ended { .. } | Outcome::NotCurrent | Outcome::Changed => {
                     Err(ClaimError::Displaced)
                 }
@@ -372,9 +387,9 @@ mod tests {
 
     #[test]
     fn a_batch_is_bounded_by_count_and_by_bytes_and_holds_at_least_one() {
-        assert_eq!(batch_of(&waiting(BATCH_OPERATIONS_MAX * 2, 0), true).len(), BATCH_OPERATIONS_MAX);
-        let large = batch_of(&waiting(BATCH_OPERATIONS_MAX, 64 * 1024), true);
+        assert_eq!(batch_of(&waiting(BATCH_OPERATIONS_MAX * 2, 0), Operation::Claim).len(), BATCH_OPERATIONS_MAX);
+        let large = batch_of(&waiting(BATCH_OPERATIONS_MAX, 64 * 1024), Operation::Claim);
         assert!(!large.is_empty() && large.len() <= BATCH_BYTES_MAX / (64 * 1024) + 1, "{}", large.len());
-        assert_eq!(batch_of(&waiting(3, BATCH_BYTES_MAX), true).len(), 1);
+        assert_eq!(batch_of(&waiting(3, BATCH_BYTES_MAX), Operation::Claim).len(), 1);
     }
 }
