@@ -2,7 +2,7 @@
 //! whether they are ready.
 
 use crate::{
-    events::{feed_reader::FeedReader, feeds::EventFeeds, progress::EventMarks},
+    events::{feed_reader::FeedReader, feeds::EventFeeds, inbox_leaders::take_feeds, progress::EventMarks},
     standing::Rest,
 };
 use async_trait::async_trait;
@@ -111,6 +111,8 @@ impl Member {
     /// Starts what runs with or without a lease, until `stop`.
     pub fn spawn_duties(self: &Arc<Self>, tasks: &TaskTracker, stop: &CancellationToken) {
         tasks.spawn(Arc::clone(&self.events).run(stop.clone()));
+        let (replication, broker) = (Arc::clone(&self.replication), Arc::clone(&self.broker));
+        tasks.spawn(take_feeds(replication, broker, Arc::clone(&self.events), stop.clone()));
         tasks.spawn(serve_subscribers(Arc::clone(&self.broker), self.config.sys_interval, stop.clone()));
         let (member, ended) = (Arc::clone(self), stop.clone());
         tasks.spawn(async move { member.leases.run(ended).await });

@@ -1,19 +1,25 @@
 //! The wills of connections that were displaced by one of this node. They are this node's to publish, as any message, before
 //! the newcomer hears that it is in: whatever it publishes then comes behind them, on every node and in what is retained.
 //!
-//! Each node delivers wills that are due for another reason to its own subscribers (`retained/mod.rs`).
+//! Each node delivers wills that are due for another reason to its own subscribers (`retained/mod.rs`). Inbox groups
+//! take those from the feed, and a CONNECT waits for that, too.
 
-use crate::{Broker, publish::origin::WithoutConnection};
+use crate::{
+    Broker,
+    connect::untaken_wills::{DueWill, UntakenWills},
+    publish::origin::WithoutConnection,
+};
 use parking_lot::Mutex;
 use rollcall_contracts::ClaimGranted;
-use rollcall_types::{ClientId, Message};
+use rollcall_presence::FeedEntry;
+use rollcall_types::{ClientId, Message, PartitionId, QoS};
 use std::{collections::HashSet, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
 };
 
-/// Longest wait of a CONNECT for the will of the connection that it displaced.
+/// Longest wait of a CONNECT for the will of the connection before it.
 const OUT_WITHIN: Duration = Duration::from_secs(2);
 
 /// Those that are being published.
@@ -21,6 +27,7 @@ const OUT_WITHIN: Duration = Duration::from_secs(2);
 pub(crate) struct DisplacedWills {
     under_way: Mutex<HashSet<ClientId>>,
     one_is_out: Notify,
+    untaken: UntakenWills,
 }
 
 impl Broker {
@@ -38,14 +45,37 @@ impl Broker {
         });
     }
 
-    /// Waits, not for long, until the will of the connection that a claim has displaced is out, if there was one.
+    /// The will of this entry is due, and no claim has displaced its connection. Never blocks.
+    pub fn note_due_will(&self, partition: PartitionId, entry: &FeedEntry, will: &Message) {
+        if will.qos == QoS::AtMostOnce || self.inbox_log().is_none() {
+            return;
+        }
+        let parts = self.peers.spread_about(&will.topic, &entry.client_id).inboxes;
+        let groups: Vec<_> = parts.iter().filter(|(_, to)| to.plain).map(|(group, _)| *group).collect();
+        if !groups.is_empty() {
+            self.displaced_wills
+                .untaken
+                .note(&entry.client_id, DueWill { partition, position: entry.position, groups });
+        }
+    }
+
+    /// Waits, not for long, until the will of the client's connection before this claim is out, if there was one.
     pub(crate) async fn await_displaced_will(&self, client_id: &ClientId, granted: &ClaimGranted) {
-        let known = self.store.claim_known(client_id, granted.epoch).filter(|_| granted.displaced.is_some());
-        let Some(known) = known else { return };
         let until = Instant::now() + OUT_WITHIN;
         // The feed delivers the will before the claim.
-        if !self.knows_claim(known.partition, client_id, granted.epoch).await {
+        if granted.displaced.is_some()
+            && let Some(known) = self.store.claim_known(client_id, granted.epoch)
+            && !self.knows_claim(known.partition, client_id, granted.epoch).await
+        {
             return;
+        }
+        let untaken = &self.displaced_wills.untaken;
+        if let Some(will) = untaken.of(client_id)
+            && let Some(log) = self.inbox_log()
+            // Boxed, since few of the CONNECTs that wait need it.
+            && timeout_at(until, Box::pin(untaken.taken(log.as_ref(), will))).await.is_err()
+        {
+            tracing::debug!(%client_id, "a client is let in before its last will is in all inboxes");
         }
         loop {
             let mut one_is_out = pin!(self.displaced_wills.one_is_out.notified());

@@ -11,6 +11,7 @@ pub(crate) mod peer;
 pub(crate) mod pending_sockets;
 pub(crate) mod registry;
 pub(crate) mod sockets;
+mod untaken_wills;
 
 use crate::{
     Broker, Connection, HeldClaim, Peer,

@@ -7,6 +7,7 @@
 
 pub(crate) mod gaps;
 pub(crate) mod system_topics;
+mod taken;
 
 use crate::publish::origin::WithoutConnection;
 use crate::{

@@ -7,7 +7,7 @@ pub(crate) mod window;
 use crate::{
     config::{CONFIRMATIONS_WAITING_MAX, FEED_CATCH_UP_WAIT, FEED_UNREAD_PAUSE, FEED_WINDOW_ENTRIES},
     feeds::{
-        follower::{FeedSink, Patience},
+        follower::{FeedRead, FeedSink, Patience},
         window::{FeedWindow, Seen},
     },
     groups::Groups,
@@ -54,6 +54,16 @@ impl Feeds {
         let (asking, asked) = mpsc::channel(CONFIRMATIONS_WAITING_MAX);
         let run = confirm_together(reads, partitions, asked);
         (Feeds { groups, windows, updates: watch::Sender::new(0), asking, stop }, run)
+    }
+
+    /// At most `limit` entries behind the cursor, of those that this node's follower has received; nobody is asked. `None`
+    /// when the cursor lies before them.
+    #[must_use]
+    pub fn at_hand(&self, partition: PartitionId, cursor: FeedPosition, limit: usize) -> Option<FeedRead> {
+        match self.windows.get(&partition)?.lock().after(cursor, limit) {
+            Seen::Entries(entries, last) => Some(FeedRead { entries, gap: false, last }),
+            Seen::Before => None,
+        }
     }
 
     fn window(&self, partition: PartitionId, change: impl FnOnce(&mut FeedWindow)) {

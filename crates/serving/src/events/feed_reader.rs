@@ -1,7 +1,7 @@
 //! What this node does with the partitions' feeds: hang up on displaced and kicked epochs of its own, note later claims at
 //! its sessions, and deliver due wills to its subscribers; and report how far there are events (`feeds.rs`).
 
-use crate::events::feeds::EventFeeds;
+use crate::events::{feeds::EventFeeds, portion::has_fired};
 use parking_lot::Mutex;
 use rollcall_broker::Broker;
 use rollcall_contracts::{ConnectionEnding as _, EndingKind, mutants::Mutant};
@@ -35,17 +35,13 @@ impl FeedReader {
     fn will_due(&self, partition: PartitionId, entry: &FeedEntry, next: Option<&Arc<FeedEntry>>) {
         let Transition::WillDue(will) = &entry.transition else { return };
         let message = Arc::new(will.message.clone());
-        let has_displaced = |next: &&Arc<FeedEntry>| {
-            next.transition == Transition::Connected
-                && next.client_id == entry.client_id
-                && next.position.index == entry.position.index
-        };
         // Releases that do not read this version leave it to everybody.
         let next = next.filter(|_| self.groups.writes(LIVENESS_FORMAT_VERSION));
-        match next.filter(has_displaced).map(|claim| claim.owner.node) {
+        match next.filter(|next| has_fired(next, entry)).map(|claim| claim.owner.node) {
             Some(node) if node == self.me => self.broker.will_of_displaced(&entry.client_id, message),
             Some(_) => {}
             None => {
+                self.broker.note_due_will(partition, entry, &message);
                 // The leader keeps it for all; a will due while leadership changes may not be retained.
                 let leader = self.groups.handle(GroupId::partition(partition)).is_some_and(|own| own.is_leader());
                 self.broker.will_due(&entry.client_id, &message, leader);

@@ -19,7 +19,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 /// The cursor of a partition lay before what its feed keeps.
-const MISSED: &str = "rollcall_event_feed_gaps_total";
+pub(crate) const MISSED: &str = "rollcall_event_feed_gaps_total";
 /// How long a node that has just started waits for the followers of all feeds before it serves clients.
 const BEGIN_WITHIN: Duration = Duration::from_secs(5);
 /// Pause before a feed that nobody could read is tried again.
@@ -48,20 +48,42 @@ struct Followed {
     reached: FeedPosition,
 }
 
+/// How far the follower of one feed has come, for another reader.
+#[derive(Clone)]
+pub(crate) struct FeedWatch {
+    pub(crate) partition: PartitionId,
+    /// Where the follower stood when the watch was made, if it had begun.
+    start: Option<FeedPosition>,
+    followed: watch::Receiver<Option<Followed>>,
+}
+
+impl FeedWatch {
+    /// Where the follower stood when the watch was made, or else where it begins. `None` when the node stops.
+    pub(crate) async fn start(&mut self) -> Option<FeedPosition> {
+        let followed = (*self.followed.wait_for(Option::is_some).await.ok()?)?;
+        Some(self.start.unwrap_or(followed.from))
+    }
+
+    /// Waits until the follower is beyond the cursor. `None` when the node stops.
+    pub(crate) async fn passed(&mut self, cursor: FeedPosition) -> Option<()> {
+        self.followed.wait_for(|now| now.is_some_and(|now| now.reached > cursor)).await.ok().map(drop)
+    }
+}
+
 /// How long a feed may still stand still for subscribers that are slow. It fills up again with time, so that one who never
 /// keeps up cannot hold up the others for long.
-struct Patience {
+pub(crate) struct Patience {
     left: Duration,
     seen: Instant,
 }
 
 impl Patience {
-    fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Patience { left: PATIENCE_MAX, seen: now }
     }
 
     /// What is left now.
-    fn at(&mut self, now: Instant) -> Duration {
+    pub(crate) fn at(&mut self, now: Instant) -> Duration {
         let gained = now.saturating_duration_since(self.seen) / WAITING_SHARE;
         self.left = (self.left + gained).min(PATIENCE_MAX);
         self.seen = now;
@@ -69,7 +91,7 @@ impl Patience {
     }
 
     /// It stood still for so long, until now.
-    fn used(&mut self, waited: Duration, now: Instant) {
+    pub(crate) fn used(&mut self, waited: Duration, now: Instant) {
         self.left = self.left.saturating_sub(waited);
         self.seen = now;
     }
@@ -99,6 +121,12 @@ impl EventFeeds {
             self.broker.events_missing(MissingEvents { partition, from: None, to: position });
         }
         followed.send_replace(Some(Followed { from: from.unwrap_or(position), reached: position }));
+    }
+
+    pub(crate) fn watch(&self, partition: PartitionId) -> Option<FeedWatch> {
+        let followed = self.followed.get(&partition)?.subscribe();
+        let start = followed.borrow().map(|followed| followed.reached);
+        Some(FeedWatch { partition, start, followed })
     }
 
     /// Waits until the followers of all feeds have begun: whoever subscribes then gets what is committed afterwards. A feed

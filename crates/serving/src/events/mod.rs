@@ -2,4 +2,7 @@
 
 pub(crate) mod feed_reader;
 pub(crate) mod feeds;
+pub(crate) mod inbox_leaders;
+mod portion;
 pub(crate) mod progress;
+mod taker;

@@ -1,0 +1,115 @@
+//! Due wills that inbox groups may have yet to take from the feed. The client's next CONNECT waits for them, or its
+//! "online" could enter an inbox before the "offline" of its last connection.
+
+use parking_lot::Mutex;
+use rollcall_contracts::InboxLog;
+use rollcall_inbox::{Answer, Query};
+use rollcall_types::{ClientId, FeedPosition, InboxGroup, PartitionId};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
+
+/// Most wills that are remembered; the oldest go first.
+const WILLS_MAX: usize = 131_072;
+/// How long one is remembered. A group that has a quorum takes it much sooner.
+const KEPT_FOR: Duration = Duration::from_secs(60);
+/// Pause before a group is asked for its bookmark again.
+const ASK_PAUSE: Duration = Duration::from_millis(5);
+
+/// Where a will stands, and who wants it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct DueWill {
+    pub(crate) partition: PartitionId,
+    pub(crate) position: FeedPosition,
+    pub(crate) groups: Vec<InboxGroup>,
+}
+
+/// The last answer of a group. Whoever holds the lock asks for all CONNECTs that wait.
+type Bookmark = Arc<tokio::sync::Mutex<Option<FeedPosition>>>;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct UntakenWills {
+    recent: Mutex<RecentWills>,
+    bookmarks: Mutex<BTreeMap<(InboxGroup, PartitionId), Bookmark>>,
+}
+
+#[derive(Debug, Default)]
+struct RecentWills {
+    last_of: BTreeMap<ClientId, DueWill>,
+    oldest_first: VecDeque<(Instant, ClientId, FeedPosition)>,
+}
+
+impl RecentWills {
+    fn note(&mut self, client_id: &ClientId, will: DueWill, now: Instant) {
+        self.oldest_first.push_back((now, client_id.clone(), will.position));
+        self.last_of.insert(client_id.clone(), will);
+        self.forget_old(now);
+    }
+
+    fn of(&mut self, client_id: &ClientId, now: Instant) -> Option<DueWill> {
+        self.forget_old(now);
+        self.last_of.get(client_id).cloned()
+    }
+
+    fn forget_old(&mut self, now: Instant) {
+        while let Some((noted, client_id, position)) = self.oldest_first.front()
+            && (self.oldest_first.len() > WILLS_MAX || *noted + KEPT_FOR <= now)
+        {
+            if self.last_of.get(client_id).is_some_and(|last| last.position == *position) {
+                self.last_of.remove(client_id);
+            }
+            self.oldest_first.pop_front();
+        }
+    }
+}
+
+impl UntakenWills {
+    pub(crate) fn note(&self, client_id: &ClientId, will: DueWill) {
+        self.recent.lock().note(client_id, will, Instant::now());
+    }
+
+    /// The client's last will, if it was due lately.
+    pub(crate) fn of(&self, client_id: &ClientId) -> Option<DueWill> {
+        self.recent.lock().of(client_id, Instant::now())
+    }
+
+    /// Returns once its groups have taken the will. The caller bounds the wait.
+    pub(crate) async fn taken(&self, log: &dyn InboxLog, will: DueWill) {
+        for group in will.groups {
+            let bookmark = Arc::clone(self.bookmarks.lock().entry((group, will.partition)).or_default());
+            let mut bookmark = bookmark.lock().await;
+            while *bookmark < Some(will.position) {
+                match log.query(group, Query::Bookmark(will.partition)).await {
+                    Ok((_, Answer::Bookmark(now))) if now > *bookmark => *bookmark = now,
+                    _ => sleep(ASK_PAUSE).await,
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use rollcall_types::LogIndex;
+
+    #[test]
+    fn a_clients_last_will_is_remembered_for_its_own_time() {
+        let will = |index| DueWill {
+            partition: PartitionId(0),
+            position: FeedPosition { index: LogIndex(index), ordinal: 0 },
+            groups: vec![InboxGroup(1)],
+        };
+        let (mut recent, car, start) = (RecentWills::default(), ClientId::new("car").unwrap(), Instant::now());
+        recent.note(&car, will(1), start);
+        recent.note(&car, will(2), start + KEPT_FOR / 2);
+        assert_eq!(recent.of(&car, start + KEPT_FOR), Some(will(2)));
+        assert_eq!(recent.of(&car, start + KEPT_FOR * 2), None);
+    }
+}

@@ -1,0 +1,46 @@
+//! Runs a taker of every feed for each inbox group that this node leads, for one term at a time.
+
+use crate::events::{feeds::EventFeeds, taker::Taker};
+use futures_util::future::join_all;
+use rollcall_broker::Broker;
+use rollcall_raft::Replication;
+use rollcall_types::{GroupId, InboxGroup, PartitionId};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+/// How often it is looked up which groups this node leads.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// Takes wills and events into inboxes until stopped.
+pub(crate) async fn take_feeds(
+    replication: Arc<Replication>,
+    broker: Arc<Broker>,
+    events: Arc<EventFeeds>,
+    stop: CancellationToken,
+) {
+    let groups = replication.groups();
+    if stop.run_until_cancelled(groups.until_inboxes_founded()).await.is_none() {
+        return;
+    }
+    let partitions = groups.topology().partitions;
+    let feeds: Vec<_> = (0..partitions).filter_map(|partition| events.watch(PartitionId(partition))).collect();
+    let mut led: BTreeMap<InboxGroup, (Option<u64>, JoinSet<()>)> = BTreeMap::new();
+    while !stop.is_cancelled() {
+        for group in InboxGroup::all(partitions) {
+            let term = groups.handle(GroupId::inboxes(group)).and_then(|handle| handle.leading_term());
+            let (known, takers) = led.entry(group).or_default();
+            if std::mem::replace(known, term) == term {
+                continue;
+            }
+            takers.shutdown().await;
+            let Some(term) = term else { continue };
+            let taker = Arc::new(Taker::new(Arc::clone(&replication), Arc::clone(&broker), group, term));
+            for feed in &feeds {
+                takers.spawn(Arc::clone(&taker).follow(feed.clone()));
+            }
+        }
+        stop.run_until_cancelled(tokio::time::sleep(LOOK_EVERY)).await;
+    }
+    join_all(led.values_mut().map(|(_, takers)| takers.shutdown())).await;
+}

@@ -1,0 +1,128 @@
+//! Which entries of a feed go into one take of an inbox group, and which of them concern it.
+
+use rollcall_presence::{ConnectionFacts, FeedEntry, Transition};
+use rollcall_raft::FeedRead;
+use rollcall_types::{FeedPosition, Message, QoS};
+use std::sync::Arc;
+
+/// Most entries of one take.
+pub(crate) const PORTION_ENTRIES_MAX: usize = 256;
+/// A take ends with the entry that brings it to so many bytes.
+const PORTION_BYTES_MAX: usize = 256 * 1024;
+
+/// The first entries of a read.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Portion<'a> {
+    /// Without the wills that reach their subscribers in another way.
+    pub(crate) entries: Vec<&'a FeedEntry>,
+    /// Where to read on.
+    pub(crate) through: FeedPosition,
+}
+
+impl<'a> Portion<'a> {
+    /// Of what was read behind `cursor`.
+    pub(crate) fn of(read: &'a FeedRead, cursor: FeedPosition) -> Self {
+        let mut portion = Portion { entries: Vec::new(), through: cursor };
+        let mut bytes = 0;
+        for (place, entry) in read.entries.iter().enumerate() {
+            if place >= PORTION_ENTRIES_MAX || bytes >= PORTION_BYTES_MAX {
+                return portion;
+            }
+            match &entry.transition {
+                // What comes next says whose it is to publish, and the read ends before that.
+                Transition::WillDue(_) if entry.position == read.last => return portion,
+                Transition::WillDue(will) => {
+                    let next = read.entries.get(place + 1).map(Arc::as_ref);
+                    if will.message.qos != QoS::AtMostOnce && !next.is_some_and(|next| has_fired(next, entry)) {
+                        bytes += will_bytes(&will.message);
+                        portion.entries.push(entry);
+                    }
+                }
+                Transition::Connected | Transition::Disconnected(_) => portion.entries.push(entry),
+            }
+            bytes += entry.client_id.as_str().len() + entry.facts.as_ref().map_or("", ConnectionFacts::username).len();
+            portion.through = entry.position;
+        }
+        Portion { through: read.last, ..portion }
+    }
+}
+
+/// Whether the entry behind a will is a claim that made it due. Then the claim's node publishes it, as any message.
+pub(crate) fn has_fired(next: &FeedEntry, will: &FeedEntry) -> bool {
+    next.transition == Transition::Connected
+        && next.client_id == will.client_id
+        && next.position.index == will.position.index
+}
+
+fn will_bytes(Message { topic, payload, properties, .. }: &Message) -> usize {
+    let texts = [&properties.content_type, &properties.response_topic].into_iter().flatten().map(String::len);
+    // An empty pair takes room, too.
+    let user = properties.user.iter().map(|(name, value)| name.len() + value.len() + 2);
+    let data = properties.correlation_data.as_ref().map_or(0, Vec::len);
+    topic.len() + payload.len() + data + texts.chain(user).sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use rollcall_types::{ClientId, ClusterTime, Epoch, Incarnation, LogIndex, MessageProperties, NodeId, Owner, Will};
+
+    const END: u32 = u32::MAX;
+
+    fn at(ordinal: u32) -> FeedPosition {
+        FeedPosition { index: LogIndex(7), ordinal }
+    }
+
+    fn will(qos: QoS, bytes: usize) -> Transition {
+        let properties = MessageProperties::default();
+        let message = Message { topic: "t".to_owned(), payload: vec![0; bytes], qos, retain: false, properties };
+        Transition::WillDue(Box::new(Will { message, delay_s: 0 }))
+    }
+
+    /// The ordinals in the portion, counted from 1, and where it ends.
+    fn portion(transitions: Vec<(&str, Transition)>, last: u32) -> (Vec<u32>, u32) {
+        let entries = (1..).zip(transitions).map(|(ordinal, (id, transition))| {
+            Arc::new(FeedEntry {
+                position: at(ordinal),
+                at: ClusterTime(1),
+                client_id: ClientId::new(id).unwrap(),
+                epoch: Epoch(1),
+                owner: Owner { node: NodeId(1), incarnation: Incarnation(1) },
+                transition,
+                facts: None,
+            })
+        });
+        let read = FeedRead { entries: entries.collect(), gap: false, last: at(last) };
+        let Portion { entries, through } = Portion::of(&read, at(0));
+        (entries.iter().map(|entry| entry.position.ordinal).collect(), through.ordinal)
+    }
+
+    #[test]
+    fn wills_of_takeovers_and_of_qos_0_are_left_out() {
+        let due = || will(QoS::AtLeastOnce, 0);
+        let read = vec![
+            ("a", due()),
+            ("a", Transition::Connected),
+            ("b", due()),
+            ("c", Transition::Connected),
+            ("d", will(QoS::AtMostOnce, 0)),
+        ];
+        assert_eq!(portion(read, END), (vec![2, 3, 4], END));
+    }
+
+    #[test]
+    fn a_will_waits_until_what_follows_it_is_known() {
+        let read = vec![("a", Transition::Connected), ("b", will(QoS::AtLeastOnce, 0))];
+        assert_eq!(portion(read.clone(), 2), (vec![1], 1));
+        assert_eq!(portion(read, END), (vec![1, 2], END));
+    }
+
+    #[test]
+    fn a_portion_is_bounded_by_count_and_by_bytes_and_holds_at_least_one() {
+        let (taken, through) = portion(vec![("a", Transition::Connected); PORTION_ENTRIES_MAX + 1], END);
+        assert_eq!((taken.len(), taken.last()), (PORTION_ENTRIES_MAX, Some(&through)));
+        assert_eq!(portion(vec![("a", will(QoS::ExactlyOnce, PORTION_BYTES_MAX)); 2], END), (vec![1], 1));
+    }
+}
