@@ -3,6 +3,7 @@
 pub(crate) mod connect;
 pub(crate) mod event_streams;
 pub(crate) mod events;
+pub(crate) mod events_kept;
 pub(crate) mod events_shared;
 pub(crate) mod examples;
 pub(crate) mod keep_alive_change;
