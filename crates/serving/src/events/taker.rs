@@ -82,8 +82,10 @@ impl Taker {
                 take.source = Source::Feed { partition, after: Some(bookmark), through };
             }
             if !take.messages.is_empty() {
+                // The turn counts as waiting, or the patience of many feeds would add up.
+                let began = Instant::now();
                 let _turn = self.under_way.acquire().await.ok()?;
-                self.await_room(&take, patience).await;
+                self.await_room(&take, began, patience).await;
                 self.propose(take, cursor).await?;
             } else if !take.begun.is_empty() || move_by.is_some_and(|due| due <= Instant::now()) {
                 self.propose(take, cursor).await?;
@@ -181,13 +183,12 @@ impl Taker {
     }
 
     /// Waits for connected subscribers that are slow, as the feeds do for those without an inbox.
-    async fn await_room(&self, take: &Take, patience: &mut Patience) {
+    async fn await_room(&self, take: &Take, began: Instant, patience: &mut Patience) {
         let mut topics: Vec<&str> = take.messages.iter().map(|publish| publish.message.topic.as_str()).collect();
         topics.sort_unstable();
         topics.dedup();
         let is_pressed =
             || self.look(|state, now| topics.iter().any(|topic| state.pressure(topic, now) > 0)) == Some(true);
-        let began = Instant::now();
         let most = patience.at(began);
         while began.elapsed() < most && is_pressed() {
             sleep(PRESSED_PAUSE).await;
