@@ -2,7 +2,8 @@
 //!
 //! A connection that may no longer be is closed; a subscription that may no longer be is taken away, and its session is
 //! not notified, since no version of MQTT has a packet for it. What is in a session's queue already was
-//! allowed when it came. What does not belong here: who may what (`admission`).
+//! allowed when it came. What does not belong here: who may what (`admission`), and sessions that are away in their
+//! inboxes (`away/access.rs`).
 
 use crate::{Broker, Connection, client_session::SessionIdentity};
 use rollcall_contracts::{Account, Asked, ConnectPermission};
@@ -17,6 +18,7 @@ const RECHECKED_AT_ONCE: usize = 64;
 impl Broker {
     /// Looks at everybody who is connected here or has a session here. Call it after each change, one call at a time.
     pub async fn access_changed(&self) {
+        self.away.access_changed.notify_one();
         for (done, connection) in self.registry.connections().into_iter().enumerate() {
             self.recheck(&connection);
             if done % RECHECKED_AT_ONCE == RECHECKED_AT_ONCE - 1 {
@@ -24,7 +26,7 @@ impl Broker {
             }
         }
         for (done, session) in self.subscriptions.sessions_away().into_iter().enumerate() {
-            if let Some(SessionIdentity { account, source }) = session.identity() {
+            if let Some(SessionIdentity { account, source }) = session.identity().filter(|_| !session.has_inbox()) {
                 if !self.admission.is_known(&account) {
                     self.end_session(&session);
                     continue;

@@ -2,6 +2,7 @@
 
 use crate::{
     BrokerConfig, ClosingSignal, Connection, Connections, Dependencies, Extensions, OpenSocket,
+    away::Away,
     connect::{
         displaced_wills::DisplacedWills, expiry::Expiries, flapping::FlappingLimit, registry::Registry,
         sockets::Sockets,
@@ -51,6 +52,7 @@ pub struct Broker {
     pub(crate) takeovers: FlappingLimit,
     pub(crate) contention_log_limit: FlappingLimit,
     pub(crate) limits: InstanceLimits,
+    pub(crate) away: Away,
     pub(crate) suspects: Suspects,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) draining: AtomicBool,
@@ -129,6 +131,7 @@ impl Broker {
             system_topics: SystemTopics::default(),
             orphans: Orphans::default(),
             named_groups: NamedGroups::default(),
+            away: Away::default(),
             session_events: SessionEvents::default(),
             lines: Lines::default(),
             event_gaps: EventGaps::default(),
@@ -154,7 +157,7 @@ impl Broker {
     pub fn instance_use(&self, level: CapacityLimit) -> (usize, u64) {
         let held = match level {
             CapacityLimit::Connections => self.registry.online(),
-            CapacityLimit::Subscriptions => self.subscriptions.count(),
+            CapacityLimit::Subscriptions => self.subscriptions_held(),
         };
         (held, self.limits.asked(level))
     }

@@ -1,6 +1,5 @@
-//! What operators do to one client, on whichever node its session is. The sessions of a client are looked for on all
-//! nodes, since one without a connection stands in no record: the one of the latest claim counts, and others are out of
-//! date.
+//! What operators do to one client, on whichever node its session is. The sessions of a client are looked for in its
+//! inbox group and on all nodes: the one of the latest claim counts, and others are out of date.
 //!
 //! What is asked of other nodes goes the way of sessions that move (`handover/wire.rs`); what they answer is below, too.
 
@@ -11,7 +10,8 @@ use crate::{
 };
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use rollcall_contracts::{ClientControl, ControlError, HeldSubscription};
+use rollcall_contracts::{ClientControl, ControlError, HeldSubscription, PersistentSession, SessionPage};
+use rollcall_inbox::{SessionView, Subscription};
 use rollcall_session::{Order, ReasonCode, RequestedSubscription, RetainHandling, SubscribeAnswer};
 use rollcall_types::{ClientId, Epoch, NodeId, split_shared};
 use std::{sync::Arc, time::Duration};
@@ -26,6 +26,9 @@ const GONE_WITHIN: Duration = Duration::from_secs(5);
 /// Pause before it is asked about again.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
+/// Tries at a session whose group has not yet heard that its connection is over.
+const UNSUBSCRIBE_TRIES: usize = 3;
+
 /// The session that counts.
 struct Found {
     at: Place,
@@ -37,6 +40,21 @@ struct Found {
 enum Place {
     Here,
     There(NodeId),
+    /// No node has it.
+    Inbox,
+}
+
+impl From<SessionView> for Found {
+    fn from(session: SessionView) -> Self {
+        let moved = |Subscription { filter, qos, no_local, retain_as_published, subscription_id, .. }| {
+            MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id }
+        };
+        Found {
+            at: Place::Inbox,
+            epoch: session.epoch,
+            subscriptions: session.subscriptions.into_iter().map(moved).collect(),
+        }
+    }
 }
 
 /// Unavailable, and nothing has happened.
@@ -44,8 +62,16 @@ const NOT_NOW: ControlError = ControlError::Unavailable { may_have_happened: fal
 
 impl Broker {
     async fn find_session(&self, client_id: &ClientId) -> Result<Found, ControlError> {
-        let last = self.store.status(client_id.clone()).await?.epoch.ok_or(ControlError::NoSession)?;
-        let mut silent = false;
+        let last = self.store.status(client_id.clone()).await?.epoch;
+        let Some(last) = last else {
+            // A restored inbox may be a little newer than the restored record of its client.
+            return self.session_in_inbox(client_id).await?.map(Found::from).ok_or(ControlError::NoSession);
+        };
+        let (in_inbox, mut silent) = match self.session_in_inbox(client_id).await {
+            Ok(Some(away)) if away.epoch >= last && away.expires_in_ms.is_some() => return Ok(away.into()),
+            Ok(session) => (session, false),
+            Err(_) => (None, true),
+        };
         let mut found = None;
         match self.held_or_kept(client_id).await {
             Ok(Some(session)) => {
@@ -69,7 +95,8 @@ impl Broker {
                 }
             }
         }
-        match found {
+        let later = in_inbox.filter(|session| found.as_ref().is_none_or(|found| found.epoch < session.epoch));
+        match later.map(Found::from).or(found) {
             // Who said nothing may have a later one.
             Some(found) if found.epoch >= last || !silent => Ok(found),
             None if !silent => Err(ControlError::NoSession),
@@ -163,6 +190,8 @@ impl Broker {
         let session = session.filter(|session| session.epoch() == epoch).ok_or(ControlError::NoSession)?;
         let removed = match self.connection_under(client_id, epoch) {
             Ok(connection) => self.take_subscription(&connection, filter, &[]),
+            // Its connection is just ending.
+            Err(_) if session.has_inbox() => return Err(NOT_NOW),
             Err(_) => self.subscriptions.remove_away(&session, filter),
         };
         self.count_subscriptions();
@@ -199,7 +228,11 @@ impl Broker {
     }
 
     async fn end_sessions(&self, client_id: &ClientId, up_to: Epoch) -> Result<bool, ControlError> {
-        let mut ended = self.end_session_here(client_id, up_to).await?;
+        let deleted = self.delete_in_inbox(client_id, up_to).await?;
+        if deleted == Some(up_to) {
+            return Ok(true);
+        }
+        let mut ended = self.end_session_here(client_id, up_to).await? || deleted.is_some();
         let mut silent = false;
         let request = Request::End { client_id: client_id.as_str().to_owned(), up_to };
         for (_, reply) in self.ask_all(&request).await {
@@ -217,12 +250,15 @@ impl ClientControl for Broker {
     async fn kick(&self, client_id: &ClientId, and_session: bool) -> Result<(), ControlError> {
         // Looked at first: who comes back after the kick is somebody else's affair.
         let last = self.store.status(client_id.clone()).await?.epoch;
+        let in_inbox = if and_session { self.session_in_inbox(client_id).await? } else { None };
         let mut ended = self.store.kick(client_id.clone()).await?;
         if ended {
             self.has_gone(client_id, last).await?;
         }
+        if and_session && let Some(up_to) = last.max(in_inbox.map(|session| session.epoch)) {
+            ended |= self.end_sessions(client_id, up_to).await?;
+        }
         if and_session && let Some(last) = last {
-            ended |= self.end_sessions(client_id, last).await?;
             // Also one that was lost with its node: the client id is free for another account from now on.
             let in_part = |_| ControlError::Unavailable { may_have_happened: true };
             ended |= self.store.record_session_expiry(client_id, last, 0).map_err(in_part)?.await.map_err(in_part)?;
@@ -243,6 +279,7 @@ impl ClientControl for Broker {
         let found = self.find_session(client_id).await?;
         let wanted = MovedSubscription::of_held(wanted);
         match found.at {
+            Place::Inbox => Err(ControlError::NotConnected),
             Place::Here => self.subscribe_here(client_id, found.epoch, wanted).await,
             Place::There(node) => {
                 let client_id = client_id.as_str().to_owned();
@@ -252,15 +289,33 @@ impl ClientControl for Broker {
     }
 
     async fn unsubscribe_client(&self, client_id: &ClientId, filter: &str) -> Result<(), ControlError> {
-        let found = self.find_session(client_id).await?;
-        let changed = match found.at {
-            Place::Here => self.unsubscribe_here(client_id, found.epoch, filter).await,
-            Place::There(node) => {
-                let (client_id, filter) = (client_id.as_str().to_owned(), filter.to_owned());
-                self.change_there(node, &Request::Unsubscribe { client_id, epoch: found.epoch, filter }).await
+        for _ in 0..UNSUBSCRIBE_TRIES {
+            let found = self.find_session(client_id).await?;
+            let changed = match found.at {
+                Place::Inbox if found.subscriptions.iter().all(|one| one.filter != filter) => {
+                    Err(ControlError::NotSubscribed)
+                }
+                Place::Inbox => self.revoke_in_inbox(client_id, found.epoch, filter).await,
+                Place::Here => self.unsubscribe_here(client_id, found.epoch, filter).await,
+                Place::There(node) => {
+                    let (client_id, filter) = (client_id.as_str().to_owned(), filter.to_owned());
+                    self.change_there(node, &Request::Unsubscribe { client_id, epoch: found.epoch, filter }).await
+                }
+            };
+            if changed? {
+                return Ok(());
             }
-        };
-        changed.map(|_| ())
+            tokio::time::sleep(ASKED_AGAIN_AFTER).await;
+        }
+        Err(NOT_NOW)
+    }
+
+    async fn persistent_session(&self, client_id: &ClientId) -> Result<PersistentSession, ControlError> {
+        self.session_in_inbox(client_id).await?.map(PersistentSession::from).ok_or(ControlError::NoSession)
+    }
+
+    async fn persistent_sessions(&self, after: Option<ClientId>, limit: usize) -> Result<SessionPage, ControlError> {
+        self.sessions_in_inboxes(after, limit).await
     }
 }
 

@@ -18,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod away;
 mod broker;
 mod client_control;
 mod client_session;

@@ -3,6 +3,7 @@
 
 use crate::{ClaimError, StatusError};
 use async_trait::async_trait;
+use rollcall_inbox::SessionView;
 use rollcall_types::{ClientId, QoS};
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -38,6 +39,60 @@ pub trait ClientControl: Send + Sync + 'static {
     /// # Errors
     /// See [`ControlError`].
     async fn unsubscribe_client(&self, client_id: &ClientId, filter: &str) -> Result<(), ControlError>;
+
+    /// The client's persistent session, with a connection or without.
+    ///
+    /// # Errors
+    /// See [`ControlError`].
+    async fn persistent_session(&self, client_id: &ClientId) -> Result<PersistentSession, ControlError>;
+
+    /// At most `limit` persistent sessions behind this client id.
+    ///
+    /// # Errors
+    /// When an inbox group does not answer.
+    async fn persistent_sessions(&self, after: Option<ClientId>, limit: usize) -> Result<SessionPage, ControlError>;
+}
+
+/// A session in an inbox.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PersistentSession {
+    /// The client.
+    pub client_id: ClientId,
+    /// Whose it is; empty when anonymous.
+    pub username: Arc<str>,
+    /// How many it has.
+    pub subscriptions: usize,
+    /// Messages that the client has not acknowledged.
+    pub queued_messages: u32,
+    /// Their bytes.
+    pub queued_bytes: u64,
+    /// Seconds that it outlives a connection; `u32::MAX` for ever.
+    pub expiry_s: u32,
+    /// How long it is still kept; `None` while the client is connected.
+    pub expires_in_ms: Option<u64>,
+}
+
+impl From<SessionView> for PersistentSession {
+    fn from(view: SessionView) -> Self {
+        PersistentSession {
+            client_id: view.client_id,
+            username: view.username,
+            subscriptions: view.subscriptions.len(),
+            queued_messages: view.messages,
+            queued_bytes: view.bytes,
+            expiry_s: view.expiry_s,
+            expires_in_ms: view.expires_in_ms,
+        }
+    }
+}
+
+/// Persistent sessions in the order of their client ids.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct SessionPage {
+    /// May be fewer than were asked for, also before the last page.
+    pub sessions: Vec<PersistentSession>,
+    /// There are more behind this client id.
+    pub next: Option<ClientId>,
 }
 
 /// One subscription of a session.

@@ -33,7 +33,7 @@ pub use access::{
     Admission, Asked, AuthError, ConnectPermission, Explanation, QueryRefusal, Rated, SourceAddress, name_tried,
 };
 pub use backups::{BackupError, Backups, FilePieces, PiecesCut, RestoreError, Restored};
-pub use client_control::{ClientControl, ControlError, HeldSubscription};
+pub use client_control::{ClientControl, ControlError, HeldSubscription, PersistentSession, SessionPage};
 pub use data_plane::{DataPlane, HttpPublisher, KeepAliveError, PublishError, PublishTaken};
 pub use events::certificate::CertificateEvent;
 pub use events::client::{ClientEvent, EventKind};

@@ -227,6 +227,7 @@ impl Startup {
             stop.clone(),
         ));
         let (accounts, certificates) = (parts.accounts.clone(), self.certificates.clone());
+        tasks.spawn(accounts::watch_away(accounts.clone(), broker.clone(), stop.clone()));
         tasks.spawn(accounts::follow(replication.clone(), accounts, broker.clone(), certificates, stop.clone()));
         let members = Members {
             replication: replication.clone(),

@@ -10,6 +10,7 @@ use rollcall_broker::BrokerConfig;
 use rollcall_cluster::{DirectoryId, Founding, Hello, Introduction, LeaseTerms, Network, NodeAddresses};
 use rollcall_contracts::{CapacityLimit, InstanceRate, OfCapacities, OfRates, Rated};
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
+use rollcall_inbox::InboxLimits;
 use rollcall_mesh::{MeshConfig, MeshError, MeshTls};
 use rollcall_mqtt_listener::ListenerConfig;
 use rollcall_quota::{PACKET_BYTES_MAX, STRING_BYTES_MAX};
@@ -21,7 +22,7 @@ use rollcall_session::Limits;
 use rollcall_storage::StoreConfig;
 use rollcall_text_files::{Pem, PemError};
 use rollcall_tls::{CertificateFiles, Certificates};
-use rollcall_types::NodeName;
+use rollcall_types::{InboxGroup, NodeName};
 use std::{fs, net::SocketAddr, num::NonZeroU16, path::Path, sync::Arc, time::Duration};
 
 /// Longest time for clients to leave when the node stops.
@@ -227,6 +228,17 @@ pub(crate) fn retained(config: &Config, partitions: u16) -> RetainedLimits {
     RetainedLimits { messages: part(config.limits.retained_messages), bytes: part(config.limits.retained_bytes) }
 }
 
+/// What one inbox group keeps. Here, too, its leader's settings count.
+fn inboxes(config: &Config, partitions: u16) -> InboxLimits {
+    let (limits, groups) = (&config.limits, InboxGroup::all(partitions.max(1)).count() as u64);
+    let or_unbounded = |most: u64| if most == 0 { u64::MAX } else { most };
+    InboxLimits {
+        messages: u32::try_from(bound(limits.client_queue_messages)).unwrap_or(u32::MAX),
+        bytes: or_unbounded(limits.client_queue_bytes.into()),
+        group_bytes: or_unbounded(limits.inbox_bytes.div_ceil(groups)),
+    }
+}
+
 fn client_limits(config: &Config) -> Limits {
     let limits = &config.limits;
     let conformance = config.node.profile == Profile::Conformance;
@@ -329,6 +341,7 @@ pub(crate) fn groups(config: &Config, founding: &Founding) -> GroupsConfig {
         status_deadline: Duration::from_millis(config.cluster.status_deadline_ms),
         offline_record_keep_ms: u64::from(founding.offline_record_keep_s) * 1000,
         retained: retained(config, founding.partitions),
+        inbox_limits: inboxes(config, founding.partitions),
         feed_entries_max: config.cluster.feed_entries_max,
         format_version_max: if config.cluster.keep_way_back { payload::FORMAT_VERSION_READ_BY_ALL } else { u8::MAX },
         await_restore: config.cluster.await_restore,
@@ -353,6 +366,15 @@ pub(crate) fn member(config: &Config, introduction: &Introduction) -> Result<Mem
 mod tests {
     use super::*;
     use std::num::NonZeroU32;
+
+    #[test]
+    fn the_bytes_of_inboxes_are_divided_among_at_most_sixteen_groups() {
+        let mut config = Config::default();
+        assert_eq!(inboxes(&config, 4), InboxLimits { messages: 1000, bytes: 64 << 20, group_bytes: 1 << 30 });
+        assert_eq!(inboxes(&config, 64).group_bytes, 256 << 20);
+        (config.limits.inbox_bytes, config.limits.client_queue_messages) = (0, 0);
+        assert_eq!(inboxes(&config, 4), InboxLimits { messages: u32::MAX, bytes: 64 << 20, group_bytes: u64::MAX });
+    }
 
     #[test]
     fn a_share_shrinks_with_more_members_than_expected_and_never_turns_into_no_limit() {

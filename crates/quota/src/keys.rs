@@ -36,7 +36,7 @@ const fn key(key: &'static str, scope: LimitScope, bounds: &'static str, metric:
 }
 
 /// All keys, in the order of [`crate::Limits`].
-pub const LIMIT_KEYS: [LimitKey; 30] = [
+pub const LIMIT_KEYS: [LimitKey; 31] = [
     key("preset", LimitScope::Setting, "numbers set together; what is set beside it counts more", ""),
     key(
         "messages_per_second",
@@ -194,6 +194,12 @@ pub const LIMIT_KEYS: [LimitKey; 30] = [
         LimitScope::Instance,
         "bytes of retained messages",
         r#"rollcall_messages_dropped_total{reason="retained_limit"}"#,
+    ),
+    key(
+        "inbox_bytes",
+        LimitScope::Instance,
+        "bytes of persistent sessions and their queued messages",
+        r#"rollcall_messages_dropped_total{reason="queue_full"}"#,
     ),
     key(
         "event_streams",

@@ -90,6 +90,8 @@ pub struct Limits {
     pub retained_messages: u32,
     /// Bytes of retained messages, whole cluster; each partition has an equal part.
     pub retained_bytes: u32,
+    /// Bytes of persistent sessions and of the messages queued for them, whole cluster.
+    pub inbox_bytes: u64,
     /// One node: streams of presence events open at a time.
     pub event_streams: u32,
     /// One node: status queries that wait for a client at a time.
@@ -127,6 +129,7 @@ impl Default for Limits {
             auth_failures_per_minute: 60,
             retained_messages: 1_000_000,
             retained_bytes: 268_435_456,
+            inbox_bytes: 4_294_967_296,
             event_streams: 1_000,
             long_polls: 10_000,
         }

@@ -5,8 +5,8 @@ use crate::{
     bench::arguments::BenchCommand,
     management::arguments::{
         BackupArguments, ClientsArguments, DrainArguments, JoinArguments, KickArguments, LogLevelArguments,
-        ManagementArguments, PoliciesCommand, RefusalsArguments, RestoreArguments, UsersCommand, WaitArguments,
-        node_name,
+        ManagementArguments, PoliciesCommand, RefusalsArguments, RestoreArguments, SessionsCommand, UsersCommand,
+        WaitArguments, node_name,
     },
 };
 use clap::{Args, Parser, Subcommand};
@@ -50,6 +50,9 @@ pub(crate) enum Command {
     ///
     /// A client of MQTT 5 is told so (DISCONNECT 0x98). It may connect again: a block rule keeps it out.
     Kick(KickArguments),
+    /// List, show and delete persistent sessions.
+    #[command(subcommand)]
+    Sessions(SessionsCommand),
     /// Say who was not let in lately, and why.
     ///
     /// The latest connections that any node refused, or ended before they were accepted: wrong passwords, expired tokens,

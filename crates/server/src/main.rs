@@ -53,6 +53,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Nodes(arguments) => management::nodes(&arguments),
         Command::Clients(arguments) => management::clients::list(&arguments),
         Command::Kick(arguments) => management::clients::kick(&arguments),
+        Command::Sessions(command) => management::sessions::run(&command),
         Command::Join(arguments) => management::membership::join(&arguments),
         Command::Leave(arguments) => management::membership::leave(&arguments),
         Command::Backup(arguments) => management::backup::backup(&arguments),

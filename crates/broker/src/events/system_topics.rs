@@ -69,7 +69,7 @@ impl Broker {
             ("clients/connected", online.to_string()),
             ("clients/disconnected", away.to_string()),
             ("clients/total", (online + away).to_string()),
-            ("subscriptions/count", self.subscriptions.count().to_string()),
+            ("subscriptions/count", self.subscriptions_held().to_string()),
             ("messages/received", totals.received.load(Ordering::Relaxed).to_string()),
             ("messages/sent", totals.sent.load(Ordering::Relaxed).to_string()),
             ("publish/messages/dropped", totals.dropped.load(Ordering::Relaxed).to_string()),

@@ -187,10 +187,10 @@ impl Broker {
         }
     }
 
-    /// Sessions without a connection.
+    /// Sessions without a connection: in memory here, and in the inbox groups that this node leads.
     #[must_use]
     pub fn sessions_kept(&self) -> usize {
-        self.sessions.count()
+        self.sessions.count() + self.sessions_away()
     }
 
     pub(crate) fn count_expired(metrics: &Metrics, expired: usize) {

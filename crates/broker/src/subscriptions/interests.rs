@@ -1,5 +1,5 @@
 //! Who wants which messages, on this node and on all: pages in the order of filters, put together from those of each
-//! node. Route announcements would not do: they name no members, and a node that has just started
+//! node and each inbox group. Route announcements would not do: they name no members, and a node that has just started
 //! knows nothing of the others.
 
 use crate::{
@@ -7,12 +7,14 @@ use crate::{
     handover::wire::{InterestHere, MemberHere, Reply, Request},
 };
 use async_trait::async_trait;
+use futures_util::future::join_all;
 use rollcall_contracts::{
-    ControlError, GROUP_MEMBERS_NAMED_MAX, INTERESTS_PER_PAGE_MAX, Interest, InterestAt, InterestPage,
+    ControlError, GROUP_MEMBERS_NAMED_MAX, INTERESTS_PER_PAGE_MAX, InboxLog, Interest, InterestAt, InterestPage,
     InterestQuestion, InterestedMember, Interests,
 };
+use rollcall_inbox::{Answer, FilterUse, Member, Query};
 use rollcall_routing::split_shared;
-use rollcall_types::NodeId;
+use rollcall_types::{InboxGroup, NodeId};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Bytes of filters and ids at which a node's part of a page ends; it may pass this by its last filter.
@@ -57,51 +59,116 @@ impl Broker {
     }
 }
 
-/// Filters put together from several nodes.
+/// The next filters of an inbox group, and whether there are more; `None` when it does not answer.
+async fn filters_of(
+    log: &dyn InboxLog,
+    group: InboxGroup,
+    question: &InterestQuestion,
+    most: u32,
+) -> Option<(Vec<FilterUse>, bool)> {
+    let members = if question.with_members { u32::try_from(GROUP_MEMBERS_NAMED_MAX).ok()? } else { 0 };
+    let ask = |after: &str, most, members| {
+        log.query(group, Query::Filters { prefix: question.prefix.clone(), after: after.to_owned(), most, members })
+    };
+    let Ok((_, Answer::Filters(filters))) = ask(&question.after, most, members).await else { return None };
+    // A short page may have been cut by its bytes.
+    let more = match filters.last() {
+        Some(last) => ask(&last.filter, 1, 0).await.ok()?.1 != Answer::Filters(Vec::new()),
+        None => false,
+    };
+    Some((filters, more))
+}
+
+/// Filters put together from several nodes and inbox groups.
 #[derive(Default)]
 struct Gathered {
-    by_filter: BTreeMap<String, Vec<InterestAt>>,
-    /// Beyond this filter, some node's list is incomplete.
+    by_filter: BTreeMap<String, Subscribers>,
+    /// Beyond this filter, somebody's list is incomplete.
     horizon: Option<String>,
+    silent_groups: Vec<InboxGroup>,
+}
+
+/// Of one filter.
+#[derive(Default)]
+struct Subscribers {
+    on_nodes: Vec<InterestAt>,
+    /// By the node of their last connection.
+    in_inboxes: BTreeMap<NodeId, InterestAt>,
+    more_members: bool,
+}
+
+impl Subscribers {
+    fn last_on(&mut self, node: NodeId) -> &mut InterestAt {
+        self.in_inboxes.entry(node).or_insert_with(|| InterestAt { node: Some(node), ..InterestAt::default() })
+    }
+
+    fn into_interest(mut self, filter: String) -> Interest {
+        self.on_nodes.extend(self.in_inboxes.into_values());
+        Interest { filter, at: self.on_nodes, more_members: self.more_members }
+    }
 }
 
 impl Gathered {
+    fn cut_behind(&mut self, last: Option<&String>) {
+        self.horizon = self.horizon.take().into_iter().chain(last.cloned()).min();
+    }
+
     fn add(&mut self, node: Option<NodeId>, interests: Vec<InterestHere>, more: bool) {
-        if more && let Some(last) = interests.last() {
-            let nearer = self.horizon.as_ref().is_none_or(|horizon| last.filter < *horizon);
-            if nearer {
-                self.horizon = Some(last.filter.clone());
-            }
-        }
+        self.cut_behind(interests.last().filter(|_| more).map(|last| &last.filter));
         for InterestHere { filter, subscriptions, members } in interests {
+            let subscribers = self.by_filter.entry(filter).or_default();
+            subscribers.more_members |= members.len() >= GROUP_MEMBERS_NAMED_MAX;
             let members = members.into_iter().map(|member| InterestedMember {
                 client_id: member.client_id,
                 connected: member.connected,
                 lag: usize::try_from(member.lag).unwrap_or(usize::MAX),
             });
-            let at = InterestAt { node, subscriptions, members: members.collect() };
-            self.by_filter.entry(filter).or_default().push(at);
+            subscribers.on_nodes.push(InterestAt { node, subscriptions, members: members.collect() });
+        }
+    }
+
+    /// After all nodes, which have counted the connected sessions.
+    fn add_inboxes(&mut self, filters: Vec<FilterUse>, more: bool) {
+        self.cut_behind(filters.last().filter(|_| more).map(|last| &last.filter));
+        for FilterUse { filter, away, members } in filters {
+            if away.is_empty() && members.is_empty() {
+                continue;
+            }
+            let is_shared = split_shared(&filter).is_some();
+            let subscribers = self.by_filter.entry(filter).or_default();
+            subscribers.more_members |= members.len() >= GROUP_MEMBERS_NAMED_MAX;
+            if !is_shared || subscribers.on_nodes.is_empty() {
+                away.into_iter().for_each(|(node, count)| subscribers.last_on(node).subscriptions += count);
+            }
+            for Member { client_id, node, connected, lag } in members {
+                let lag = lag as usize;
+                let mut named = subscribers.on_nodes.iter_mut().flat_map(|at| &mut at.members);
+                match named.find(|named| named.client_id == client_id) {
+                    // Its node has read only a part of the inbox.
+                    Some(named) => named.lag = named.lag.max(lag),
+                    None => subscribers.last_on(node).members.push(InterestedMember { client_id, connected, lag }),
+                }
+            }
         }
     }
 
     fn page(self, limit: usize, silent: Vec<NodeId>) -> InterestPage {
-        let Gathered { mut by_filter, horizon } = self;
-        let all = by_filter.len();
+        let Gathered { mut by_filter, horizon, silent_groups } = self;
         if let Some(horizon) = &horizon {
             by_filter.retain(|filter, _| filter <= horizon);
         }
+        let is_cut = by_filter.len() > limit;
         let interests: Vec<Interest> =
-            by_filter.into_iter().take(limit).map(|(filter, at)| Interest { filter, at }).collect();
-        let is_cut = interests.len() < all || horizon.is_some();
-        let next = interests.last().filter(|_| is_cut).map(|last| last.filter.clone());
-        InterestPage { interests, next, silent }
+            by_filter.into_iter().take(limit).map(|(filter, of)| of.into_interest(filter)).collect();
+        let next = interests.last().filter(|_| is_cut).map(|last| last.filter.clone()).or(horizon);
+        InterestPage { interests, next, silent, silent_groups }
     }
 }
 
 #[async_trait]
 impl Interests for Broker {
     async fn interests(&self, question: InterestQuestion) -> Result<InterestPage, ControlError> {
-        let InterestQuestion { prefix, after, limit, with_members } = question;
+        let InterestQuestion { prefix, after, limit, with_members } = question.clone();
         let limit = limit.clamp(1, INTERESTS_PER_PAGE_MAX);
         let most = u32::try_from(limit).unwrap_or(u32::MAX);
         let (mut gathered, mut silent) = (Gathered::default(), Vec::new());
@@ -111,6 +178,16 @@ impl Interests for Broker {
             match reply {
                 Some(Reply::Interests { interests, more }) => gathered.add(Some(node), interests, more),
                 _ => silent.push(node),
+            }
+        }
+        if let Some(log) = self.inbox_log() {
+            let answers =
+                join_all(log.groups().into_iter().map(|group| filters_of(&**log, group, &question, most))).await;
+            for (group, answer) in log.groups().into_iter().zip(answers) {
+                match answer {
+                    Some((filters, more)) => gathered.add_inboxes(filters, more),
+                    None => gathered.silent_groups.push(group),
+                }
             }
         }
         Ok(gathered.page(limit, silent))
@@ -128,6 +205,28 @@ mod tests {
 
     fn filters(page: &InterestPage) -> Vec<&str> {
         page.interests.iter().map(|interest| interest.filter.as_str()).collect()
+    }
+
+    #[test]
+    fn a_member_with_an_inbox_is_named_once_with_the_lag_that_its_group_knows() {
+        let (filter, client_id) = ("$share/g/t".to_owned(), rollcall_types::ClientId::new("worker").unwrap());
+        let mut gathered = Gathered::default();
+        let members = vec![MemberHere { client_id: client_id.clone(), connected: true, lag: 2 }];
+        gathered.add(None, vec![InterestHere { filter: filter.clone(), subscriptions: 1, members }], false);
+        let members = vec![Member { client_id, node: NodeId(1), connected: true, lag: 9 }];
+        gathered.add_inboxes(vec![FilterUse { filter, away: vec![(NodeId(2), 3)], members }], false);
+        let at = gathered.page(10, Vec::new()).interests.remove(0).at;
+        assert_eq!(at.iter().flat_map(|at| &at.members).map(|member| member.lag).collect::<Vec<_>>(), [9]);
+        assert_eq!(at.iter().map(|at| at.subscriptions).sum::<u32>(), 1);
+    }
+
+    #[test]
+    fn a_page_without_filters_goes_on_where_an_inbox_group_has_more() {
+        let mut gathered = Gathered::default();
+        gathered.add(None, here(&["z"]), false);
+        gathered.add_inboxes(vec![FilterUse { filter: "a".into(), away: Vec::new(), members: Vec::new() }], true);
+        let page = gathered.page(10, Vec::new());
+        assert_eq!((filters(&page), page.next.as_deref()), (vec![], Some("a")));
     }
 
     #[test]

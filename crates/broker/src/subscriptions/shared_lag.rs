@@ -1,11 +1,14 @@
 //! How far the members of shared subscriptions on this node are behind: messages they were given and have not acknowledged.
+//! A member with an inbox counts on the node that leads its inbox group.
 //!
 //! Counted now and then, not with every message. Clients choose the names of groups, so only so many of them become labels
 //! of a metric; one more metric counts all.
 
-use crate::Broker;
+use crate::{Broker, away::queries::answer_if_leader};
 use metrics::{Gauge, gauge};
 use parking_lot::Mutex;
+use rollcall_inbox::{Answer, Query};
+use rollcall_types::SHARE_PREFIX;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// All groups together.
@@ -16,6 +19,8 @@ const GROUP_LAG: &str = "rollcall_shared_group_lag";
 const GROUPS_NAMED_MAX: usize = 100;
 /// Members that are looked at before others have their turn.
 const MEMBERS_AT_ONCE: usize = 64;
+/// Shared subscriptions that are read from an inbox group at once.
+const FILTERS_AT_ONCE: u32 = 16;
 
 /// The groups that have a value of their own.
 #[derive(Default)]
@@ -24,12 +29,12 @@ pub(crate) struct NamedGroups(Mutex<BTreeMap<Arc<str>, Gauge>>);
 impl Broker {
     /// Counts what the shared subscriptions of this node are behind. To be called every now and then.
     pub async fn count_shared_lag(&self) {
-        let mut lags: BTreeMap<Arc<str>, usize> = BTreeMap::new();
+        let mut lags = self.lags_in_inboxes().await;
         for (looked_at, (group, member)) in self.subscriptions.members().into_iter().enumerate() {
             if looked_at % MEMBERS_AT_ONCE == MEMBERS_AT_ONCE - 1 {
                 tokio::task::yield_now().await;
             }
-            let lag = member.lag(&group);
+            let lag = if member.has_inbox() { 0 } else { member.lag(&group) };
             *lags.entry(group).or_default() += lag;
         }
         gauge!(LAG).set(value(lags.values().sum()));
@@ -42,6 +47,31 @@ impl Broker {
         for (group, gauge) in named.iter() {
             gauge.set(value(lags.get(group).copied().unwrap_or(0)));
         }
+    }
+
+    async fn lags_in_inboxes(&self) -> BTreeMap<Arc<str>, usize> {
+        let mut lags = BTreeMap::new();
+        let Some(log) = self.inbox_log() else { return lags };
+        let behind = |after: &str| Query::Filters {
+            prefix: SHARE_PREFIX.to_owned(),
+            after: after.to_owned(),
+            most: FILTERS_AT_ONCE,
+            members: u32::MAX,
+        };
+        for group in log.groups() {
+            let mut query = behind("");
+            while let Some(Answer::Filters(filters)) = answer_if_leader(&**log, group, &query)
+                && let Some(last) = filters.last()
+            {
+                query = behind(&last.filter);
+                for shared in filters {
+                    let lag: usize = shared.members.iter().map(|member| member.lag as usize).sum();
+                    *lags.entry(Arc::from(shared.filter)).or_default() += lag;
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+        lags
     }
 }
 

@@ -31,7 +31,7 @@ impl Broker {
         let access_version = self.admission.access_version();
         let over_rate = self.admission.admit(Rated::Subscribes).is_err().then_some(ReasonCode::QuotaExceeded);
         self.limits.ask(CapacityLimit::Subscriptions, filters.len());
-        let most = Most { of_client: self.config.client_filters, in_all: self.limits.subscriptions() };
+        let most = Most { of_client: self.config.client_filters, in_all: self.subscriptions_here_max() };
         let answer = |(requested, refused): &(RequestedSubscription, Option<ReasonCode>)| {
             let refused = refused.or(over_rate).or_else(|| self.refuse_subscription(connection, requested));
             if let Some(code) = refused {
@@ -123,6 +123,6 @@ impl Broker {
 
     pub(crate) fn count_subscriptions(&self) {
         #[allow(clippy::cast_precision_loss)] // far below 2^52
-        self.metrics.subscriptions.set(self.subscriptions.count() as f64);
+        self.metrics.subscriptions.set((self.subscriptions.count() + self.away.subscriptions()) as f64);
     }
 }

@@ -3,11 +3,11 @@
 
 use crate::ControlError;
 use async_trait::async_trait;
-use rollcall_types::{ClientId, NodeId};
+use rollcall_types::{ClientId, InboxGroup, NodeId};
 
 /// Most filters on a page.
 pub const INTERESTS_PER_PAGE_MAX: usize = 1000;
-/// Most members of one shared group that one node names.
+/// Most members of one shared group that one node, or one inbox group, names.
 pub const GROUP_MEMBERS_NAMED_MAX: usize = 100;
 
 /// The brokers of all nodes, asked through one.
@@ -42,6 +42,8 @@ pub struct InterestPage {
     pub next: Option<String>,
     /// Nodes that did not answer: what only they have is missing.
     pub silent: Vec<NodeId>,
+    /// Inbox groups that did not answer: their sessions that are away are missing.
+    pub silent_groups: Vec<InboxGroup>,
 }
 
 /// One filter.
@@ -49,8 +51,10 @@ pub struct InterestPage {
 pub struct Interest {
     /// As clients write it, `$share/…` included.
     pub filter: String,
-    /// Where there are subscribers.
+    /// Where there are subscribers, or were last. A node may come more than once.
     pub at: Vec<InterestAt>,
+    /// A shared one may have more members than are named.
+    pub more_members: bool,
 }
 
 /// The subscribers on one node.

@@ -101,6 +101,11 @@ impl Call<'_> {
                 _ => messaging::subscriptions::delete(call, &id, filter).await,
             },
             Resource::Will(id) => messaging::will::get(call, &id).await,
+            Resource::Sessions => messaging::sessions::list(call).await,
+            Resource::Session(id) => match method {
+                Method::DELETE => messaging::sessions::delete(call, &id).await,
+                _ => messaging::sessions::get(call, &id).await,
+            },
             Resource::Topics => messaging::interests::topics(call).await,
             Resource::SharedGroups => messaging::interests::shared_groups(call).await,
             Resource::RetainedMessages => messaging::retained::list(call).await,

@@ -57,6 +57,14 @@ impl ReplicatedAccounts {
         self.revision.store(revision, Ordering::SeqCst);
         true
     }
+
+    /// Whether every change that was acknowledged before this call is in force here.
+    async fn catch_up(&self) -> bool {
+        let caught_up = self.replication.states().catch_up_with_cluster().await.is_ok();
+        let applied = self.replication.groups().cluster().replica().read();
+        // A backup's sessions come before its accounts count.
+        caught_up && !applied.state.is_restoring() && applied.state.rights_revision() == self.version()
+    }
 }
 
 impl UserSource for ReplicatedAccounts {
@@ -130,4 +138,9 @@ pub(crate) async fn follow(
             changed = watch.changed() => if changed.is_err() { return },
         }
     }
+}
+
+/// Sees to it that sessions which are away keep to the policies, too.
+pub(crate) async fn watch_away(accounts: Arc<ReplicatedAccounts>, broker: Arc<Broker>, stop: CancellationToken) {
+    stop.run_until_cancelled(broker.watch_away_sessions(|| accounts.catch_up())).await;
 }

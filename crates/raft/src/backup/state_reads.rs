@@ -137,6 +137,15 @@ impl StateReads {
     }
 
     async fn cluster_state(&self) -> Result<State, StatusError> {
+        let point = self.catch_up_with_cluster().await?;
+        self.encoded(Arc::clone(&self.groups.cluster().replica), point).await
+    }
+
+    /// Waits until the cluster group's replica here has everything that was acknowledged before this call.
+    ///
+    /// # Errors
+    /// When no quorum confirms that in time.
+    pub async fn catch_up_with_cluster(&self) -> Result<LogIndex, StatusError> {
         let until = Instant::now() + self.groups.config().status_deadline;
         let point = loop {
             if let Some(point) = self.cluster_point().await {
@@ -147,14 +156,10 @@ impl StateReads {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         };
-        let replica = Arc::clone(&self.groups.cluster().replica);
-        let mut watch = replica.watch();
+        let mut watch = self.groups.cluster().replica.watch();
         let reached = tokio::time::timeout_at(until, watch.wait_for(|position| position.index >= point.0));
         let reached = matches!(reached.await, Ok(Ok(_)));
-        if !reached {
-            return Err(StatusError::NoQuorum);
-        }
-        self.encoded(replica, point).await
+        if reached { Ok(point) } else { Err(StatusError::NoQuorum) }
     }
 
     /// A read point of the cluster group, from its leader.

@@ -55,6 +55,34 @@ pub(crate) struct KickArguments {
     pub(crate) api: ManagementArguments,
 }
 
+#[derive(Subcommand, Debug)]
+pub(crate) enum SessionsCommand {
+    /// List persistent sessions with their queues.
+    List(SessionListArguments),
+    /// Show the persistent session of a client.
+    Show(SessionArguments),
+    /// Delete the session of a client, with its subscriptions, its queue and its connection.
+    Delete(SessionArguments),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct SessionListArguments {
+    /// So many at most.
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<usize>,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct SessionArguments {
+    /// The client id.
+    #[arg(value_name = "ID")]
+    pub(crate) id: String,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
 #[derive(Args, Debug)]
 pub(crate) struct DrainArguments {
     /// The node's name.

@@ -8,6 +8,7 @@ pub(crate) mod log_level;
 pub(crate) mod membership;
 pub(crate) mod policies;
 pub(crate) mod refusals;
+pub(crate) mod sessions;
 pub(crate) mod users;
 
 use crate::{

@@ -9,10 +9,13 @@ use crate::{
 };
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::{GROUP_MEMBERS_NAMED_MAX, Interest, InterestPage, InterestQuestion};
-use rollcall_types::{NodeId, SHARE_PREFIX, split_shared};
+use rollcall_contracts::{Interest, InterestAt, InterestPage, InterestQuestion};
+use rollcall_types::{GroupId, InboxGroup, NodeId, SHARE_PREFIX, split_shared};
 use serde::Serialize;
-use std::{collections::BTreeMap, pin::pin};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+};
 use utoipa::ToSchema;
 
 /// Filters on a page where none is said, and at most.
@@ -26,7 +29,7 @@ struct Topics {
     topics: Vec<Topic>,
     /// What `after` of the next page is; null on the last one.
     next: Option<String>,
-    /// Nodes that did not answer: what only they have is missing.
+    /// Nodes and inbox groups that did not answer: what only they have is missing.
     unanswered: Vec<String>,
 }
 
@@ -44,7 +47,7 @@ struct Groups {
     shared_groups: Vec<Group>,
     /// What `after` of the next page is; null on the last one.
     next: Option<String>,
-    /// Nodes that did not answer: what only they have is missing.
+    /// Nodes and inbox groups that did not answer: what only they have is missing.
     unanswered: Vec<String>,
 }
 
@@ -82,6 +85,16 @@ impl Names {
         Names { me: membership.me().0, others }
     }
 
+    fn each_once(&self, at: &[InterestAt]) -> Vec<String> {
+        let mut seen = BTreeSet::new();
+        at.iter().map(|at| self.of_node(at.node)).filter(|name| seen.insert(name.clone())).collect()
+    }
+
+    fn of_silent(&self, nodes: Vec<NodeId>, groups: Vec<InboxGroup>) -> Vec<String> {
+        let groups = groups.into_iter().map(|group| GroupId::inboxes(group).to_string());
+        nodes.into_iter().map(|node| self.of_node(Some(node))).chain(groups).collect()
+    }
+
     fn of_node(&self, node: Option<NodeId>) -> String {
         match node {
             None => self.me.clone(),
@@ -115,15 +128,15 @@ async fn page(call: &Call<'_>, root: &str, with_members: bool) -> Result<Interes
     responses((status = 200, description = "done", body = Topics)),
 )]
 pub(in crate::management) async fn topics(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let InterestPage { interests, next, silent } = page(call, "", false).await?;
+    let InterestPage { interests, next, silent, silent_groups } = page(call, "", false).await?;
     let names = Names::of(call);
     let topic = |interest: Interest| Topic {
         filter: interest.filter,
-        nodes: interest.at.iter().map(|at| names.of_node(at.node)).collect(),
+        nodes: names.each_once(&interest.at),
         subscriptions: interest.at.iter().map(|at| u64::from(at.subscriptions)).sum(),
     };
     let topics = interests.into_iter().map(topic).collect();
-    let unanswered = silent.into_iter().map(|node| names.of_node(Some(node))).collect();
+    let unanswered = names.of_silent(silent, silent_groups);
     Ok(json(StatusCode::OK, &Topics { topics, next, unanswered }))
 }
 
@@ -135,17 +148,17 @@ pub(in crate::management) async fn topics(call: &Call<'_>) -> Result<Response<By
     responses((status = 200, description = "done", body = Groups)),
 )]
 pub(in crate::management) async fn shared_groups(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let InterestPage { interests, next, silent } = page(call, SHARE_PREFIX, true).await?;
+    let InterestPage { interests, next, silent, silent_groups } = page(call, SHARE_PREFIX, true).await?;
     let names = Names::of(call);
     let shared_groups = interests.into_iter().filter_map(|interest| group(interest, &names)).collect();
-    let unanswered = silent.into_iter().map(|node| names.of_node(Some(node))).collect();
+    let unanswered = names.of_silent(silent, silent_groups);
     Ok(json(StatusCode::OK, &Groups { shared_groups, next, unanswered }))
 }
 
 fn group(interest: Interest, names: &Names) -> Option<Group> {
     let (group, filter) = split_shared(&interest.filter)?;
     let (group, filter) = (group.to_owned(), filter.to_owned());
-    let more_members = interest.at.iter().any(|at| at.members.len() >= GROUP_MEMBERS_NAMED_MAX);
+    let more_members = interest.more_members;
     let mut members = Vec::new();
     for at in interest.at {
         let node = names.of_node(at.node);

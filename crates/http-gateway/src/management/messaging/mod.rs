@@ -4,5 +4,6 @@ pub(crate) mod interests;
 pub(crate) mod message;
 pub(crate) mod messages;
 pub(crate) mod retained;
+pub(crate) mod sessions;
 pub(crate) mod subscriptions;
 pub(crate) mod will;

@@ -4,8 +4,8 @@ use crate::{fakes::Call, fakes::Fake};
 use async_trait::async_trait;
 use rollcall_contracts::{
     ClientControl, ControlError, DataPlane, HeldSubscription, HttpPublisher, InterestPage, InterestQuestion, Interests,
-    KeepAliveError, PublishError, PublishTaken, Refusal, Refusals, RefusalsFound, RetainError, RetainedPage,
-    RetainedPlace, RetainedReadError, RetainedStore,
+    KeepAliveError, PersistentSession, PublishError, PublishTaken, Refusal, Refusals, RefusalsFound, RetainError,
+    RetainedPage, RetainedPlace, RetainedReadError, RetainedStore, SessionPage,
 };
 use rollcall_types::{ClientId, Message, NodeId, PartitionId, QoS};
 use std::{num::NonZeroU32, sync::Arc};
@@ -55,6 +55,23 @@ impl ClientControl for Fake {
         self.0.note(Call::Subscribe(client_id.as_str().to_owned(), wanted));
         self.let_go().await;
         self.0.controlled.lock().unwrap().map(|()| is_new)
+    }
+
+    async fn persistent_session(&self, client_id: &ClientId) -> Result<PersistentSession, ControlError> {
+        self.0.controlled.lock().unwrap().map(|()| PersistentSession {
+            client_id: client_id.clone(),
+            username: "ada".into(),
+            subscriptions: 2,
+            queued_messages: 3,
+            queued_bytes: 40,
+            expiry_s: 60,
+            expires_in_ms: Some(500),
+        })
+    }
+
+    async fn persistent_sessions(&self, after: Option<ClientId>, limit: usize) -> Result<SessionPage, ControlError> {
+        let session = self.persistent_session(&ClientId::new("away").unwrap()).await?;
+        Ok(SessionPage { sessions: vec![session; limit], next: after })
     }
 
     async fn unsubscribe_client(&self, client_id: &ClientId, filter: &str) -> Result<(), ControlError> {

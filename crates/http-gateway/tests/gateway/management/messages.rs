@@ -28,7 +28,12 @@ fn topics_are_told_with_their_nodes_page_by_page() {
     let at =
         |node: Option<u64>, subscriptions| InterestAt { node: node.map(NodeId), subscriptions, members: Vec::new() };
     *running.world.interests.lock().unwrap() = InterestPage {
-        interests: vec![Interest { filter: "a/+".into(), at: vec![at(None, 2), at(Some(9), 3)] }],
+        interests: vec![Interest {
+            filter: "a/+".into(),
+            at: vec![at(None, 2), at(Some(9), 1), at(Some(9), 2)],
+            more_members: false,
+        }],
+        silent_groups: Vec::new(),
         next: Some("a/+".into()),
         silent: vec![NodeId(4)],
     };
@@ -52,7 +57,7 @@ fn shared_groups_are_told_with_their_members_and_lag() {
     let (running, mut connection) = running_as(Role::Viewer);
     let member = |id: &str, connected, lag| InterestedMember { client_id: ClientId::new(id).unwrap(), connected, lag };
     let at = InterestAt { node: None, subscriptions: 1, members: vec![member("c", true, 3), member("d", false, 4)] };
-    let interests = vec![Interest { filter: "$share/g/a/#".into(), at: vec![at] }];
+    let interests = vec![Interest { filter: "$share/g/a/#".into(), at: vec![at], more_members: false }];
     *running.world.interests.lock().unwrap() = InterestPage { interests, ..InterestPage::default() };
     let page = parsed(&connection.ask("GET", "/api/v1/shared-groups?prefix=g", GOOD).body);
     let members = json!([

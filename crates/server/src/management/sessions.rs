@@ -1,0 +1,78 @@
+//! `rollcall sessions`.
+
+use super::{
+    Api,
+    arguments::{SessionArguments, SessionListArguments, SessionsCommand},
+};
+use crate::{
+    failure::Failure,
+    output::{self, printable},
+};
+use rollcall_client::http::encode_segment;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// Sessions asked for at once.
+const PAGE: usize = 1000;
+const HEADER: [&str; 7] = ["client", "state", "account", "subscriptions", "queued", "bytes", "expires"];
+
+#[derive(Deserialize)]
+struct Page {
+    sessions: Vec<Value>,
+    next: Option<String>,
+}
+
+pub(crate) fn run(command: &SessionsCommand) -> Result<(), Failure> {
+    let path = |id: &str| format!("sessions/{}", encode_segment(id));
+    match command {
+        SessionsCommand::List(arguments) => list(arguments),
+        SessionsCommand::Show(SessionArguments { id, api }) => {
+            print(&[Api::new(api)?.read(&path(id))?], api.json, &mut Vec::new())
+        }
+        SessionsCommand::Delete(SessionArguments { id, api }) => {
+            Api::new(api)?.delete(&path(id))?;
+            let done = json!({ "client_id": id, "session_deleted": true });
+            output::done(api.json, &done, format_args!("{}: its session is deleted", printable(id)))
+        }
+    }
+}
+
+/// Prints the sessions page by page, as they come.
+fn list(arguments: &SessionListArguments) -> Result<(), Failure> {
+    let api = Api::new(&arguments.api)?;
+    let (mut left, mut after, mut widths) = (arguments.limit.unwrap_or(usize::MAX), String::new(), Vec::new());
+    while left > 0 {
+        let page: Page = api.read(&format!("sessions?limit={}{after}", PAGE.min(left)))?;
+        left = left.saturating_sub(page.sessions.len());
+        print(&page.sessions, arguments.api.json, &mut widths)?;
+        let Some(next) = page.next else { break };
+        after = format!("&after={}", encode_segment(&next));
+    }
+    Ok(())
+}
+
+/// The first page, which sets the widths, has the header.
+fn print(sessions: &[Value], as_json: bool, widths: &mut Vec<usize>) -> Result<(), Failure> {
+    if as_json {
+        return sessions.iter().try_for_each(output::json);
+    }
+    let (rows, with_header) = (sessions.iter().map(row).collect::<Vec<_>>(), widths.is_empty());
+    output::print(output::table(&HEADER, &rows, widths, with_header))
+}
+
+fn row(session: &Value) -> Vec<String> {
+    let text = |name: &str| match &session[name] {
+        Value::String(text) if text.is_empty() => "-".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    let (state, expires) = match session["expires_in_ms"].as_u64() {
+        _ if session["connected"] == true => ("connected", "-".to_owned()),
+        Some(ms) => ("away", format!("in {} s", ms.div_ceil(1000))),
+        None => ("away", "never".to_owned()),
+    };
+    let mut row = vec![text("client_id"), state.to_owned()];
+    row.extend(["username", "subscriptions", "queued_messages", "queued_bytes"].map(text));
+    row.push(expires);
+    row
+}
