@@ -13,15 +13,16 @@ pub(crate) const GROUP_HEAD_BYTES: usize = 12;
 pub(crate) const HEAD: u8 = 1;
 pub(crate) const GROUP: u8 = 2;
 pub(crate) const END: u8 = 3;
+pub(crate) const SESSIONS: u8 = 4;
 
 /// The checksum of the block before, and so of all before it.
 #[derive(Clone, Copy)]
 pub(crate) struct Chain(u128);
 
 impl Chain {
-    pub(crate) fn beginning() -> Self {
+    pub(crate) fn beginning(has_sessions: bool) -> Self {
         let mut hash = Xxh3::new();
-        hash.update(&crate::head::preamble());
+        hash.update(&crate::head::preamble(has_sessions));
         Chain(hash.digest128())
     }
 

@@ -1,6 +1,6 @@
 //! What a backup says of itself.
 
-use crate::{FORMAT_VERSION, MAGIC, TEXT_BYTES_MAX};
+use crate::{FORMAT_VERSION, FORMAT_VERSION_WITHOUT_SESSIONS, MAGIC, TEXT_BYTES_MAX};
 use rollcall_types::{BackupId, ClusterTime};
 
 /// The first block.
@@ -18,6 +18,8 @@ pub struct BackupHead {
     pub cluster_name: String,
     /// Version of the program that took it.
     pub program: String,
+    /// Sessions may follow the groups. The format version says so.
+    pub has_sessions: bool,
 }
 
 impl BackupHead {
@@ -41,7 +43,7 @@ impl BackupHead {
     }
 
     /// `None` when it says what none says.
-    pub(crate) fn decode(body: &[u8]) -> Option<BackupHead> {
+    pub(crate) fn decode(body: &[u8], has_sessions: bool) -> Option<BackupHead> {
         let (id, rest) = body.split_first_chunk::<16>()?;
         let (taken_at, rest) = rest.split_first_chunk::<8>()?;
         let (partitions, mut rest) = rest.split_first_chunk::<2>()?;
@@ -60,13 +62,14 @@ impl BackupHead {
             cluster_id,
             cluster_name,
             program,
+            has_sessions,
         })
     }
 }
 
 /// What comes before the first block.
-pub(crate) fn preamble() -> [u8; 17] {
-    let mut bytes = [FORMAT_VERSION; 17];
+pub(crate) fn preamble(has_sessions: bool) -> [u8; 17] {
+    let mut bytes = [if has_sessions { FORMAT_VERSION } else { FORMAT_VERSION_WITHOUT_SESSIONS }; 17];
     bytes[..16].copy_from_slice(MAGIC);
     bytes
 }

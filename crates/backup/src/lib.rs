@@ -1,10 +1,11 @@
 //! The form of a backup: how parts become bytes, and how bytes are known to be those parts, whole and in order.
 //!
 //! ```text
-//! file  = "rollcall backup\n"  version (1 byte)  head  group (one for each, the cluster group first)  end
+//! file  = "rollcall backup\n"  version (1 byte)  head  group (one for each, the cluster group first)  sessions (any number)  end
 //! block = kind (1)  length of the body (8)  body  checksum (16)
 //! head  = id (16)  time (8)  partitions (2)  cluster id, cluster name, program: length (2) and UTF-8
 //! group = group (4)  index (8)  state
+//! sessions = inbox group (2)  part
 //! end   = number of groups (4)
 //! ```
 //!
@@ -30,8 +31,10 @@ pub use writer::BackupWriter;
 
 /// What every backup begins with.
 pub const MAGIC: &[u8; 16] = b"rollcall backup\n";
-/// The version that is written. Older ones are read for ever.
-pub const FORMAT_VERSION: u8 = 1;
+/// The version of a backup with sessions. Older ones are read for ever.
+pub const FORMAT_VERSION: u8 = 2;
+/// That of a cluster without inbox groups, which earlier releases read.
+const FORMAT_VERSION_WITHOUT_SESSIONS: u8 = 1;
 /// Largest body of a block, in bytes: the largest snapshot of a group, and its head.
 pub const BODY_BYTES_MAX: u64 = (1 << 30) + 64;
 /// Longest text of a head, in bytes.

@@ -1,10 +1,10 @@
 //! Bytes to parts, as they arrive.
 
 use crate::{
-    BODY_BYTES_MAX, BackupFileError, BackupHead, FORMAT_VERSION, MAGIC,
-    block::{CHECKSUM_BYTES, Chain, END, FRAME_BYTES, GROUP, GROUP_HEAD_BYTES, HEAD},
+    BODY_BYTES_MAX, BackupFileError, BackupHead, FORMAT_VERSION, FORMAT_VERSION_WITHOUT_SESSIONS, MAGIC,
+    block::{CHECKSUM_BYTES, Chain, END, FRAME_BYTES, GROUP, GROUP_HEAD_BYTES, HEAD, SESSIONS},
 };
-use rollcall_types::{GroupId, LogIndex};
+use rollcall_types::{GroupId, InboxGroup, LogIndex};
 
 /// One part, known to be whole.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,6 +20,13 @@ pub enum Part {
         /// Its state, as a snapshot holds it.
         state: Vec<u8>,
     },
+    /// Some sessions, or messages that are queued for them.
+    Sessions {
+        /// Where they belong.
+        group: InboxGroup,
+        /// With a version of its own.
+        part: Vec<u8>,
+    },
     /// All groups were there.
     End,
 }
@@ -29,6 +36,7 @@ pub struct BackupReader {
     waiting: Vec<u8>,
     chain: Chain,
     expects: Expects,
+    has_sessions: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,7 +51,12 @@ enum Expects {
 
 impl Default for BackupReader {
     fn default() -> Self {
-        BackupReader { waiting: Vec::new(), chain: Chain::beginning(), expects: Expects::Preamble }
+        BackupReader {
+            waiting: Vec::new(),
+            chain: Chain::beginning(false),
+            has_sessions: false,
+            expects: Expects::Preamble,
+        }
     }
 }
 
@@ -76,7 +89,7 @@ impl BackupReader {
         if self.chain.follow(frame, body, &[]) != checksum {
             return Err(self.damaged());
         }
-        let (part, expects) = self.expects.take(kind, body)?;
+        let (part, expects) = self.expects.take(kind, body, self.has_sessions)?;
         self.expects = expects;
         self.waiting.drain(..body_end + CHECKSUM_BYTES);
         Ok(Some(part))
@@ -104,7 +117,9 @@ impl BackupReader {
         }
         match self.waiting.get(MAGIC.len()) {
             None => Ok(false),
-            Some(&FORMAT_VERSION) => {
+            Some(&version @ (FORMAT_VERSION_WITHOUT_SESSIONS | FORMAT_VERSION)) => {
+                self.has_sessions = version == FORMAT_VERSION;
+                self.chain = Chain::beginning(self.has_sessions);
                 self.waiting.drain(..=MAGIC.len());
                 self.expects = Expects::Head;
                 Ok(true)
@@ -121,10 +136,10 @@ impl BackupReader {
 
 impl Expects {
     /// A block whose checksum fits, and what comes after it.
-    fn take(self, kind: u8, body: &[u8]) -> Result<(Part, Expects), BackupFileError> {
+    fn take(self, kind: u8, body: &[u8], has_sessions: bool) -> Result<(Part, Expects), BackupFileError> {
         match (kind, self) {
             (HEAD, Expects::Head) => {
-                let head = BackupHead::decode(body).ok_or_else(|| self.damaged())?;
+                let head = BackupHead::decode(body, has_sessions).ok_or_else(|| self.damaged())?;
                 let groups = head.groups();
                 Ok((Part::Head(head), Expects::Group(0, groups)))
             }
@@ -141,6 +156,10 @@ impl Expects {
                     }
                     _ => Err(self.wrong(&group.to_string())),
                 }
+            }
+            (SESSIONS, Expects::End(_)) if has_sessions => {
+                let (group, part) = body.split_first_chunk().ok_or_else(|| self.damaged())?;
+                Ok((Part::Sessions { group: InboxGroup(u16::from_le_bytes(*group)), part: part.to_vec() }, self))
             }
             (END, Expects::End(groups)) if body == groups.to_le_bytes() => Ok((Part::End, Expects::Nothing)),
             (HEAD, _) => Err(self.wrong("a head")),

@@ -2,10 +2,10 @@
 
 use crate::{
     BackupHead,
-    block::{Chain, END, GROUP, GROUP_HEAD_BYTES, HEAD, frame},
+    block::{Chain, END, GROUP, GROUP_HEAD_BYTES, HEAD, SESSIONS, frame},
     head::preamble,
 };
-use rollcall_types::{GroupId, LogIndex};
+use rollcall_types::{GroupId, InboxGroup, LogIndex};
 
 /// Writes the blocks of one backup. States are not copied: what goes before and behind each is given instead.
 pub struct BackupWriter {
@@ -17,8 +17,8 @@ impl BackupWriter {
     /// The beginning of a backup, and what writes the rest.
     #[must_use]
     pub fn begin(head: &BackupHead) -> (Self, Vec<u8>) {
-        let mut writer = BackupWriter { chain: Chain::beginning(), groups: 0 };
-        let mut bytes = preamble().to_vec();
+        let mut writer = BackupWriter { chain: Chain::beginning(head.has_sessions), groups: 0 };
+        let mut bytes = preamble(head.has_sessions).to_vec();
         bytes.extend(writer.block(HEAD, &head.encode()));
         (writer, bytes)
     }
@@ -31,6 +31,11 @@ impl BackupWriter {
         let frame = frame(GROUP, (GROUP_HEAD_BYTES + state.len()) as u64);
         let checksum = self.chain.follow(frame, &head, state);
         ([&frame[..], &head].concat(), checksum.to_vec())
+    }
+
+    /// The next part of an inbox group's sessions, behind all groups.
+    pub fn sessions(&mut self, group: InboxGroup, part: &[u8]) -> Vec<u8> {
+        self.block(SESSIONS, &[&group.0.to_le_bytes(), part].concat())
     }
 
     /// The end.

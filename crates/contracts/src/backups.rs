@@ -46,6 +46,10 @@ pub struct Restored {
     pub clients: u64,
     /// Retained messages.
     pub messages: u64,
+    /// Persistent sessions that had not expired.
+    pub sessions: u64,
+    /// Queued messages that had not expired, once for each session.
+    pub queued_messages: u64,
 }
 
 /// Why there is no backup. Nothing happened.
@@ -83,6 +87,9 @@ pub enum RestoreError {
     /// Nothing happened.
     #[error("the backup is of another number of partitions")]
     OtherPartitions,
+    /// Nothing happened.
+    #[error("the backup holds sessions, and the cluster has no inbox groups")]
+    NoInboxes,
     /// Nothing happened.
     #[error("the cluster is not empty")]
     NotEmpty,

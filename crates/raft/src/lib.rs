@@ -34,6 +34,8 @@ mod writes;
 pub use backup::offline_replica::recall;
 pub use backup::restore::{RestoreOutcome, RestorePart, account_steps, partition_parts};
 pub use backup::restore_client::{RestoreClient, RestoreProposal, RestoreUnavailable};
+pub use backup::session_parts::sessions_part;
+pub use backup::session_reads::SessionReads;
 pub use backup::state_reads::StateReads;
 pub use clock::boot_time;
 pub use config::{FEED_AT_FIRST, GroupsConfig};

@@ -5,7 +5,7 @@
 use rollcall_backup::{
     BODY_BYTES_MAX, BackupFileError, BackupHead, BackupReader, BackupWriter, FORMAT_VERSION, MAGIC, Part,
 };
-use rollcall_types::{BackupId, ClusterTime, GroupId, LogIndex};
+use rollcall_types::{BackupId, ClusterTime, GroupId, InboxGroup, LogIndex};
 use std::fmt::Write as _;
 
 const STATES: [&[u8]; 3] = [b"accounts", b"", b"clients and messages"];
@@ -20,6 +20,7 @@ fn head() -> BackupHead {
         cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
         cluster_name: "l\u{e4}b".to_owned(),
         program: "0.1.0".to_owned(),
+        has_sessions: false,
     }
 }
 
@@ -144,11 +145,33 @@ fn what_is_no_backup_or_a_later_one_is_told_as_such() {
     let mut later = written();
     later[16] = FORMAT_VERSION + 1;
     let said =
-        "the backup has format version 2, and this program knows 1: use the release that took it, or a later one";
+        "the backup has format version 3, and this program knows 2: use the release that took it, or a later one";
     assert_eq!(read(&later, 64).unwrap_err().to_string(), said);
     // A length beyond all bounds is refused before anything is waited for.
     let mut long = written()[..17].to_vec();
     long.push(1);
     long.extend((BODY_BYTES_MAX + 1).to_le_bytes());
     assert!(matches!(read(&long, 64), Err(BackupFileError::Damaged { .. })));
+}
+
+#[test]
+fn sessions_follow_the_groups_in_format_2_and_nowhere_else() {
+    let with_sessions = |has_sessions, groups: usize| {
+        let (mut writer, mut bytes) = BackupWriter::begin(&BackupHead { has_sessions, ..head() });
+        for (group, state) in (0..).zip(STATES).take(groups) {
+            let (before, behind) = writer.group(GroupId(group), LogIndex(70_000), state);
+            bytes.extend([&before, state, &behind].concat());
+        }
+        [bytes, writer.sessions(InboxGroup(1), b"part"), writer.end()].concat()
+    };
+    let bytes = with_sessions(true, STATES.len());
+    let block = b"\x04\x06\0\0\0\0\0\0\0\x01\0part";
+    assert!(bytes[16] == 2 && bytes.windows(block.len()).any(|window| window == block));
+    let mut expected = parts();
+    expected[0] = Part::Head(BackupHead { has_sessions: true, ..head() });
+    expected.insert(STATES.len() + 1, Part::Sessions { group: InboxGroup(1), part: b"part".to_vec() });
+    assert_eq!(read(&bytes, 7), Ok(expected));
+    for wrong in [with_sessions(false, STATES.len()), with_sessions(true, 1)] {
+        assert!(matches!(read(&wrong, 64), Err(BackupFileError::Damaged { .. })));
+    }
 }

@@ -52,6 +52,10 @@ struct Restored {
     clients: u64,
     /// Retained messages.
     messages: u64,
+    /// Persistent sessions that had not expired.
+    sessions: u64,
+    /// Queued messages that had not expired, once for each session.
+    queued_messages: u64,
 }
 
 pub(super) async fn answer(
@@ -128,8 +132,9 @@ pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Re
             return Err(error.into());
         }
     };
-    let rollcall_contracts::Restored { backup, cluster, accounts, clients, messages } = restored;
-    Ok(json(StatusCode::OK, &Restored { backup, cluster, accounts, clients, messages }))
+    let rollcall_contracts::Restored { backup, cluster, accounts, clients, messages, sessions, queued_messages } =
+        restored;
+    Ok(json(StatusCode::OK, &Restored { backup, cluster, accounts, clients, messages, sessions, queued_messages }))
 }
 
 /// Hands on what arrives, until it ends, breaks off, or nobody wants more of it.

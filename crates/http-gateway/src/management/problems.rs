@@ -199,6 +199,11 @@ impl From<RestoreError> for Problem {
                 "the backup is of a cluster with another number of partitions: form a new one with as many (`partitions` \
                  in [cluster])",
             ),
+            RestoreError::NoInboxes => conflict(
+                "no_inboxes",
+                "the backup holds sessions, and this cluster has no inbox groups: run this release on all nodes, without \
+                 `keep_way_back` in [cluster]",
+            ),
             RestoreError::NotEmpty => conflict(
                 "not_empty",
                 "the cluster has, or had, clients, retained messages or accounts of its own: restore into a new one, \

@@ -1,4 +1,5 @@
 //! Backups of the whole cluster.
 
+mod in_transit;
 pub(crate) mod restore;
 pub(crate) mod take;

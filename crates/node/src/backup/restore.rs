@@ -12,10 +12,16 @@ use rollcall_backup::{BackupFileError, BackupHead, BackupReader, Part};
 use rollcall_cluster::{
     Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, LivenessChange, RestoreStep,
 };
-use rollcall_contracts::{ClientsQuestion, FilePieces, RestoreError, Restored, RetainedPlace, RetainedStore as _};
-use rollcall_raft::{Replication, RestoreOutcome, RestorePart, RestoreProposal, account_steps, partition_parts};
-use rollcall_types::{BackupId, ClusterTime, Incarnation, NodeId, PartitionId};
+use rollcall_contracts::{
+    ClientsQuestion, FilePieces, InboxLog as _, RestoreError, Restored, RetainedPlace, RetainedStore as _,
+};
+use rollcall_inbox::{Housekeeping, Outcome};
+use rollcall_raft::{
+    Replication, RestoreOutcome, RestorePart, RestoreProposal, account_steps, partition_parts, sessions_part,
+};
+use rollcall_types::{BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, PartitionId};
 use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
 
 /// Longest wait until one part is taken over: over an election, and over the loss of a node.
 const PART_WITHIN: Duration = Duration::from_secs(30);
@@ -24,6 +30,10 @@ const PART_WITHIN: Duration = Duration::from_secs(30);
 const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 /// Longest wait until this node serves again; it is done either way.
 const SERVING_WITHIN: Duration = Duration::from_secs(10);
+/// Longest wait until a new cluster has founded its inbox groups.
+const FOUNDED_WITHIN: Duration = Duration::from_secs(15);
+/// Pause before a part of the sessions is proposed again.
+const PART_PAUSE: Duration = Duration::from_millis(100);
 
 /// One restore from this node.
 pub(crate) struct Restoring {
@@ -60,6 +70,7 @@ impl Restoring {
         while let Some(part) = parts.next().await? {
             match part {
                 Part::Head(_) | Part::End => {}
+                Part::Sessions { group, part } => self.sessions(group, part, &mut restored).await?,
                 Part::Group { group, state, .. } => match group.as_partition() {
                     None => self.accounts(&mut begun, state, &mut restored).await?,
                     Some(partition) => self.partition(&begun, partition, state, &mut restored).await?,
@@ -87,6 +98,10 @@ impl Restoring {
             // Before anybody has to stop serving.
             None => self.is_empty(head.partitions).await?,
             Some((_, false)) => {}
+        }
+        if head.has_sessions {
+            let founded = self.replication.groups().until_inboxes_founded();
+            tokio::time::timeout(FOUNDED_WITHIN, founded).await.map_err(|_| RestoreError::NoInboxes)?;
         }
         let attempt = rand::rng().random();
         let by = self.by.clone();
@@ -164,6 +179,27 @@ impl Restoring {
             }
         }
         Ok(())
+    }
+
+    /// The inbox groups are empty, since the partitions are: every session begins with a claim.
+    async fn sessions(&self, group: InboxGroup, part: Vec<u8>, totals: &mut Restored) -> Result<(), RestoreError> {
+        let log = self.replication.inboxes();
+        if !log.groups().contains(&group) {
+            return Err(RestoreError::Damaged);
+        }
+        let now = self.replication.groups().cluster().replica().real_now();
+        let part = decoded(move || sessions_part(&part, now)).await?;
+        totals.sessions += part.sessions.len() as u64;
+        totals.queued_messages += part.messages.iter().map(|(_, to)| to.len() as u64).sum::<u64>();
+        let (step, until) = (Housekeeping::Restore(Box::new(part)), Instant::now() + PART_WITHIN);
+        while Instant::now() < until {
+            match log.housekeep(group, step.clone()).await {
+                Ok(Outcome::Done) => return Ok(()),
+                Ok(_) => return Err(RestoreError::OtherBackup),
+                Err(_) => tokio::time::sleep(PART_PAUSE).await,
+            }
+        }
+        Err(RestoreError::Unavailable)
     }
 
     /// Number of the part that comes next.

@@ -1,21 +1,21 @@
 //! Backups of the whole cluster from this node: group after group, each read at a point that covers everything
 //! acknowledged before, made as they are asked for. What is done with one is in `restore.rs`.
 
-use crate::backup::restore::Restoring;
+use crate::backup::{in_transit, restore::Restoring};
 use async_trait::async_trait;
 use bytes::Bytes;
 use rand::Rng as _;
 use rollcall_backup::{BackupHead, BackupWriter};
 use rollcall_contracts::{BackupError, Backups, FilePieces, PiecesCut, RestoreError, Restored, StatusError};
-use rollcall_raft::Replication;
-use rollcall_types::{BackupId, GroupId, LogIndex};
+use rollcall_raft::{Replication, SessionReads};
+use rollcall_types::{BackupId, GroupId, InboxGroup, LogIndex};
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::Instant,
 };
 
-/// Largest piece of a file on its way out.
+/// Largest piece of a state on its way out.
 const PIECE_BYTES_MAX: usize = 256 * 1024;
 /// Longest time for which a group is asked again that does not answer: over an election, and over the loss of a node.
 const GROUP_WITHIN: Duration = Duration::from_secs(30);
@@ -44,6 +44,7 @@ impl Backups for ReplicatedBackups {
         let room = Arc::clone(&self.room).try_acquire_owned().map_err(|_| BackupError::Busy)?;
         // Read before the answer begins, so that a node without a quorum can say so.
         let accounts = replication.states().state_of(GroupId::CLUSTER).await.map_err(|_| BackupError::Unavailable)?;
+        let inboxes: VecDeque<_> = replication.groups().inbox_groups().collect();
         let head = {
             let applied = replication.groups().cluster().replica().read();
             if applied.state.is_restoring() {
@@ -57,6 +58,7 @@ impl Backups for ReplicatedBackups {
                 cluster_id: facts.cluster_id.clone(),
                 cluster_name: facts.name.clone(),
                 program: env!("CARGO_PKG_VERSION").to_owned(),
+                has_sessions: !inboxes.is_empty(),
             }
         };
         tracing::info!(backup = %head.id, "a backup is taken");
@@ -65,6 +67,8 @@ impl Backups for ReplicatedBackups {
             replication: Arc::clone(replication),
             ready: VecDeque::from([Bytes::from(begin)]),
             left: (1..head.groups()).map(GroupId).collect(),
+            inboxes,
+            sessions: None,
             writer: Some(writer),
             _room: room,
         };
@@ -90,6 +94,9 @@ struct Taking {
     replication: Arc<Replication>,
     ready: VecDeque<Bytes>,
     left: VecDeque<GroupId>,
+    inboxes: VecDeque<InboxGroup>,
+    /// Of the inbox group that was begun last.
+    sessions: Option<SessionReads>,
     /// `None` once the end was made.
     writer: Option<BackupWriter>,
     _room: OwnedSemaphorePermit,
@@ -106,36 +113,53 @@ impl Taking {
         self.ready.push_back(Bytes::from(behind));
     }
 
-    async fn state_of(&self, group: GroupId) -> Result<(LogIndex, Bytes), StatusError> {
-        let until = Instant::now() + GROUP_WITHIN;
-        loop {
-            match self.replication.states().state_of(group).await {
-                Err(error) if Instant::now() >= until => return Err(error),
-                Err(_) => tokio::time::sleep(GROUP_PAUSE).await,
-                done => return done,
+    /// Reads the next state, or the next sessions, or makes the end.
+    async fn go_on(&mut self) -> Result<(), StatusError> {
+        let replication = Arc::clone(&self.replication);
+        if let Some(group) = self.left.pop_front() {
+            self.enter(group, patiently(|| replication.states().state_of(group)).await?);
+        } else if let (Some(sessions), Some(writer)) = (&mut self.sessions, &mut self.writer)
+            && let Some(part) = sessions.next(GROUP_WITHIN).await?
+        {
+            self.ready.push_back(Bytes::from(writer.sessions(sessions.group(), &part)));
+        } else if let Some(group) = self.inboxes.pop_front() {
+            if self.sessions.take().is_none() {
+                patiently(|| in_transit::arrived(&**replication.inboxes())).await?;
             }
+            self.sessions = Some(
+                patiently(|| {
+                    SessionReads::begin(replication.groups(), replication.states(), &**replication.inboxes(), group)
+                })
+                .await?,
+            );
+        } else {
+            self.ready.extend(self.writer.take().map(|writer| Bytes::from(writer.end())));
         }
+        Ok(())
+    }
+}
+
+async fn patiently<T, F: Future<Output = Result<T, StatusError>>>(ask: impl Fn() -> F) -> Result<T, StatusError> {
+    let until = Instant::now() + GROUP_WITHIN;
+    loop {
+        match ask().await {
+            Err(_) if Instant::now() < until => {}
+            done => return done,
+        }
+        tokio::time::sleep(GROUP_PAUSE).await;
     }
 }
 
 #[async_trait]
 impl FilePieces for Taking {
     async fn next(&mut self) -> Option<Result<Bytes, PiecesCut>> {
-        loop {
-            if let Some(piece) = self.ready.pop_front() {
-                return Some(Ok(piece));
-            }
-            match self.left.pop_front() {
-                Some(group) => match self.state_of(group).await {
-                    Ok(state) => self.enter(group, state),
-                    Err(error) => {
-                        tracing::warn!(%group, %error, "a backup breaks off");
-                        (self.writer, self.left) = (None, VecDeque::new());
-                        return Some(Err(PiecesCut));
-                    }
-                },
-                None => self.ready.push_back(Bytes::from(self.writer.take()?.end())),
+        while self.ready.is_empty() && self.writer.is_some() {
+            if let Err(error) = self.go_on().await {
+                tracing::warn!(%error, "a backup breaks off");
+                self.writer = None;
+                return Some(Err(PiecesCut));
             }
         }
+        self.ready.pop_front().map(Ok)
     }
 }

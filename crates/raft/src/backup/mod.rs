@@ -3,4 +3,6 @@
 pub(crate) mod offline_replica;
 pub(crate) mod restore;
 pub(crate) mod restore_client;
+pub(crate) mod session_parts;
+pub(crate) mod session_reads;
 pub(crate) mod state_reads;

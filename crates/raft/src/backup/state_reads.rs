@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use rollcall_contracts::StatusError;
 use rollcall_proto::{Kind, ReadPointReply};
-use rollcall_types::{GroupId, LogIndex, NodeId};
+use rollcall_types::{GroupId, InboxGroup, LogIndex, NodeId};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
@@ -78,6 +78,21 @@ impl StateReads {
         if self.groups.answering_replica_of(partition).is_some() {
             return self.state_here(group).await;
         }
+        self.state_there(group).await
+    }
+
+    /// The state of an inbox group at a read point that the caller has, or behind it.
+    pub(crate) async fn inboxes_at(&self, group: InboxGroup, point: LogIndex) -> Result<State, StatusError> {
+        let state = match self.groups.answering_inbox_replica(group) {
+            Some(hosted) if reaches(hosted.replica(), point, Instant::now() + READ_TRY).await => {
+                self.encoded(Arc::clone(hosted.replica()), point).await?
+            }
+            _ => self.state_there(GroupId::inboxes(group)).await?,
+        };
+        if state.0 < point { Err(StatusError::NoQuorum) } else { Ok(state) }
+    }
+
+    async fn state_there(&self, group: GroupId) -> Result<State, StatusError> {
         let until = Instant::now() + self.groups.config().status_deadline;
         loop {
             if let Some(to) = self.groups.whom_to_ask(group)
@@ -129,6 +144,10 @@ impl StateReads {
     }
 
     async fn state_here(&self, group: GroupId) -> Result<State, StatusError> {
+        if let Some(hosted) = group.as_inboxes().and_then(|group| self.groups.answering_inbox_replica(group)) {
+            // The asker holds it against its own read point.
+            return self.encoded(Arc::clone(hosted.replica()), LogIndex(0)).await;
+        }
         let partition = group.as_partition().ok_or(StatusError::NoQuorum)?;
         self.groups.answering_replica_of(partition).ok_or(StatusError::NoQuorum)?;
         let point = self.reader.read_point(partition).await?;
@@ -156,9 +175,7 @@ impl StateReads {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         };
-        let mut watch = self.groups.cluster().replica.watch();
-        let reached = tokio::time::timeout_at(until, watch.wait_for(|position| position.index >= point.0));
-        let reached = matches!(reached.await, Ok(Ok(_)));
+        let reached = reaches(&self.groups.cluster().replica, point, until).await;
         if reached { Ok(point) } else { Err(StatusError::NoQuorum) }
     }
 
@@ -192,4 +209,10 @@ impl StateReads {
         // Closed and opened again in between: it stands where its snapshot does.
         if index < point { Err(StatusError::NoQuorum) } else { Ok((index, state)) }
     }
+}
+
+async fn reaches<S: Replicated>(replica: &Replica<S>, point: LogIndex, until: Instant) -> bool {
+    let mut watch = replica.watch();
+    let reached = tokio::time::timeout_at(until, watch.wait_for(|position| position.index >= point.0));
+    matches!(reached.await, Ok(Ok(_)))
 }

@@ -130,7 +130,7 @@ fn copy(from: &mut impl Read, to: &mut impl Write) -> Result<Checked, Failure> {
                     head = Some(decoded);
                 }
                 Part::Group { .. } => progress.inc(1),
-                Part::End => {}
+                Part::Sessions { .. } | Part::End => {}
             }
         }
         progress.set_message(format!("{} KiB", bytes / 1024));
@@ -149,6 +149,11 @@ struct Restored {
     accounts: u64,
     clients: u64,
     messages: u64,
+    /// Older nodes do not say it.
+    #[serde(default)]
+    sessions: u64,
+    #[serde(default)]
+    queued_messages: u64,
 }
 
 /// Checks a backup, and has a new cluster take it over.
@@ -169,10 +174,11 @@ pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     progress.finish_and_clear();
     let restored: Restored = serde_json::from_slice(&answer?)
         .map_err(|_| Failure::new("the answer is not that of a node's admin address"))?;
-    let Restored { backup, cluster, accounts, clients, messages } = &restored;
+    let Restored { backup, cluster, accounts, clients, messages, sessions, queued_messages } = &restored;
     let sentence = format!(
         "restored backup {backup} of cluster {cluster:?}: {accounts} accounts, policies and records, {clients} clients \
-         (all offline), {messages} retained messages\nThe accounts are those of the backup from now on."
+         (all offline), {messages} retained messages, {sessions} sessions with {queued_messages} queued messages\n\
+         The accounts are those of the backup from now on."
     );
     output::done(arguments.api.json, &json!(restored), sentence)
 }

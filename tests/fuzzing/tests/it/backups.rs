@@ -13,6 +13,7 @@ fn written() -> Vec<u8> {
         cluster_id: "c".to_owned(),
         cluster_name: "lab".to_owned(),
         program: String::new(),
+        has_sessions: false,
     };
     let (mut writer, mut bytes) = BackupWriter::begin(&head);
     for (group, state) in [(GroupId(0), &b"accounts"[..]), (GroupId(1), b"")] {

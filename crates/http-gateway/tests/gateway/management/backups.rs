@@ -52,7 +52,15 @@ impl Backups for FakeBackups {
         if cut {
             return Err(RestoreError::Cut);
         }
-        Ok(Restored { backup: "07".into(), cluster: "lab".into(), accounts: 3, clients: 2, messages: 1 })
+        Ok(Restored {
+            backup: "07".into(),
+            cluster: "lab".into(),
+            accounts: 3,
+            clients: 2,
+            messages: 1,
+            sessions: 4,
+            queued_messages: 5,
+        })
     }
 }
 
@@ -118,7 +126,8 @@ fn a_file_is_handed_on_as_it_comes() {
     let mut connection = running.connect_admin();
     let file = "x".repeat(200_000);
     let answer = connection.post(PATH, GOOD, &file);
-    let told = r#"{"backup":"07","cluster":"lab","accounts":3,"clients":2,"messages":1}"#;
+    let told =
+        r#"{"backup":"07","cluster":"lab","accounts":3,"clients":2,"messages":1,"sessions":4,"queued_messages":5}"#;
     assert_eq!((answer.status(), answer.body.as_str()), (200, told));
     let taken = std::mem::take(&mut *running.world.backups.taken.lock().unwrap());
     assert_eq!(taken, [(file.into_bytes(), false, "user0".to_owned())]);

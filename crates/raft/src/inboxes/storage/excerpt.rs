@@ -13,7 +13,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = size_of::<Message>() + 80;
 
 /// Messages with their ordinals, ascending.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Excerpt(pub(super) Vec<(u32, Arc<Message>)>);
+pub(crate) struct Excerpt(pub(super) Vec<(u32, Arc<Message>)>);
 
 impl Excerpt {
     /// The messages of a command that have these ordinals.
@@ -43,7 +43,7 @@ impl Excerpt {
         payload::encode_as(INBOX_FORMAT_VERSION, self).map(Bytes::from)
     }
 
-    pub(super) fn get(&self, ordinal: u32) -> Option<Arc<Message>> {
+    pub(crate) fn get(&self, ordinal: u32) -> Option<Arc<Message>> {
         let at = self.0.binary_search_by_key(&ordinal, |(ordinal, _)| *ordinal).ok()?;
         self.0.get(at).map(|(_, message)| Arc::clone(message))
     }

@@ -3,7 +3,7 @@
 //! A place that no inbox needs is never needed again. So a message may go as soon as any committed state has no need of it.
 
 mod cache;
-mod excerpt;
+pub(crate) mod excerpt;
 pub(crate) mod messages;
 pub(crate) mod pull;
 pub(crate) mod start;

@@ -5,22 +5,21 @@
 
 use crate::{
     groups::{group::GroupHandle, network::SnapshotHead},
-    inboxes::storage::{excerpt::Excerpt, messages::MessageStore, state::Inboxes},
+    inboxes::storage::{messages::MessageStore, state::Inboxes},
     payload::{self, INBOX_FORMAT_VERSION},
     replica::{Replicated as _, machine::beside},
 };
 use bytes::Bytes;
 use rollcall_contracts::PeerLinks;
-use rollcall_inbox::Place;
 use rollcall_proto::Kind;
 use rollcall_storage::LogPayload;
-use rollcall_types::{GroupId, LogIndex, Message, NodeId};
+use rollcall_types::{GroupId, LogIndex, NodeId};
 use serde::{Deserialize, Serialize};
-use std::{io, sync::Arc, time::Duration};
+use std::{io, time::Duration};
 use tokio::time::Instant;
 
 /// Most entries in one request.
-const PULL_ENTRIES_MAX: usize = 1024;
+pub(crate) const PULL_ENTRIES_MAX: usize = 1024;
 
 /// Most bytes of a reply with more than one excerpt. Heartbeats share the link.
 const REPLY_BYTES_MAX: usize = 1 << 20;
@@ -33,47 +32,38 @@ const PULL_WITHIN: Duration = Duration::from_secs(10);
 
 /// Asks for excerpts. The reply has those of the first entries, at least one, as they are stored.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Pull {
+pub(crate) struct Pull {
     /// The last entry that the snapshot covers.
-    pub(super) snapshot: LogIndex,
-    pub(super) entries: Vec<LogIndex>,
+    pub(crate) snapshot: LogIndex,
+    pub(crate) entries: Vec<LogIndex>,
 }
 
 impl Pull {
     /// One request. Returns excerpts with their indexes, and asks for those no more.
-    async fn next(&mut self, mesh: &dyn PeerLinks, sender: NodeId, group: GroupId) -> io::Result<Vec<(u64, Bytes)>> {
+    pub(crate) async fn next(
+        &mut self,
+        mesh: &dyn PeerLinks,
+        sender: NodeId,
+        group: GroupId,
+    ) -> io::Result<Vec<(u64, Bytes)>> {
         let request = payload::encode_as(INBOX_FORMAT_VERSION, self).map_err(io::Error::other)?;
         let reply = mesh.call(sender, Kind::InboxPull as u32, group.0, 0, request.into(), PULL_WITHIN).await;
-        let reply = payload::decode_up_to(INBOX_FORMAT_VERSION, &reply.map_err(io::Error::other)?);
-        let excerpts: Vec<LogPayload> = reply.map_err(io::Error::other)?;
+        self.answered(&reply.map_err(io::Error::other)?)
+    }
+
+    /// The same of a replica on this node, for a backup.
+    pub(crate) async fn next_here(&mut self, store: &MessageStore) -> io::Result<Vec<(u64, Bytes)>> {
+        let request = payload::encode_as(INBOX_FORMAT_VERSION, self).map_err(io::Error::other)?;
+        self.answered(&store.answer_pull(&request).await?)
+    }
+
+    fn answered(&mut self, reply: &[u8]) -> io::Result<Vec<(u64, Bytes)>> {
+        let excerpts: Vec<LogPayload> = payload::decode_up_to(INBOX_FORMAT_VERSION, reply).map_err(io::Error::other)?;
         if !(1..=self.entries.len()).contains(&excerpts.len()) {
             return Err(io::Error::other(format!("{} excerpts for {} entries", excerpts.len(), self.entries.len())));
         }
         Ok(self.entries.drain(..excerpts.len()).zip(excerpts).map(|(index, excerpt)| (index.0, excerpt.0)).collect())
     }
-}
-
-/// [`MessageStore::fetch`] at a peer, of ascending places that the state at `snapshot` names.
-pub(crate) async fn fetch_from(
-    mesh: &dyn PeerLinks,
-    peer: NodeId,
-    group: GroupId,
-    snapshot: LogIndex,
-    places: &[Place],
-) -> io::Result<Vec<Option<Arc<Message>>>> {
-    let runs: Vec<&[Place]> = places.chunk_by(|a, b| a.index == b.index).collect();
-    let mut messages = Vec::with_capacity(places.len());
-    for runs in runs.chunks(PULL_ENTRIES_MAX) {
-        let mut pull = Pull { snapshot, entries: runs.iter().map(|run| run[0].index).collect() };
-        let mut runs = runs.iter();
-        while !pull.entries.is_empty() {
-            for ((_, bytes), run) in pull.next(mesh, peer, group).await?.into_iter().zip(&mut runs) {
-                let excerpt: Excerpt = payload::decode_up_to(INBOX_FORMAT_VERSION, &bytes).map_err(io::Error::other)?;
-                messages.extend(run.iter().map(|place| excerpt.get(place.ordinal)));
-            }
-        }
-    }
-    Ok(messages)
 }
 
 impl MessageStore {

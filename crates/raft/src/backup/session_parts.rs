@@ -1,0 +1,256 @@
+//! The sessions of an inbox group as a backup holds them: numbered parts, first with the sessions, then with each message
+//! and those who wait for it. So a message takes its room once, in the file and in the restored group.
+
+use crate::{
+    config::RESTORE_PART_BYTES,
+    payload::{self, INBOX_FORMAT_VERSION, PayloadError},
+};
+use rollcall_inbox::{
+    Answer, Ask, InboxState, Item, Place, Query, Reader, Restore, RestoredDelivery, RestoredSession, SessionView,
+};
+use rollcall_types::{ClusterTime, Message};
+use serde::Serialize;
+use std::{collections::VecDeque, sync::Arc};
+
+/// Sessions, or places of one inbox, that are read from the state at once.
+const PAGE: u32 = 1024;
+/// The session expiry that never runs out (MQTT 5.0, 3.1.2.11.2).
+const NEVER_S: u32 = u32::MAX;
+
+/// One message in one inbox.
+struct Queued {
+    /// How often the inbox has gone back in the log before this one, as it may after an import.
+    round: u32,
+    place: Place,
+    expires_in_s: Option<u32>,
+    to: Arc<RestoredDelivery>,
+}
+
+/// What is still to be written of one group. It holds no payloads.
+pub(crate) struct SessionParts {
+    /// Real time, from which expiries count.
+    at: ClusterTime,
+    number: u64,
+    sessions: VecDeque<RestoredSession>,
+    /// In an order that keeps the order of every inbox.
+    queued: VecDeque<Queued>,
+}
+
+impl SessionParts {
+    /// Of a state whose last entry was made at this real time.
+    pub(crate) fn of(state: &InboxState, at: ClusterTime) -> Self {
+        let mut parts = SessionParts { at, number: 0, sessions: VecDeque::new(), queued: VecDeque::new() };
+        let mut after = None;
+        while let Answer::Sessions(sessions) = state.answer(&Query::Sessions(after, PAGE), state.time())
+            && let Some(last) = sessions.last()
+        {
+            after = Some(last.client_id.clone());
+            sessions.into_iter().for_each(|session| parts.add(state, session));
+        }
+        parts.queued.make_contiguous().sort_by_key(|queued| (queued.round, queued.place));
+        parts
+    }
+
+    fn add(&mut self, state: &InboxState, session: SessionView) {
+        let SessionView { client_id, username, identity, epoch, node, expiry_s, subscriptions, .. } = session;
+        let mut ask = Ask { reader: Reader::Client(client_id.clone()), from: 0, messages: PAGE, bytes: u32::MAX };
+        let mut more = true;
+        while more && let Some(page) = state.read(&ask, state.time()) {
+            (ask.from, more) = (page.next, page.more);
+            for Item { message, qos, retain, subscription_ids, shared, expires_in_ms, .. } in page.items {
+                // Without one the client has the message, and only PUBREL is owed.
+                let Some(place) = message else { continue };
+                let to = RestoredDelivery { client_id: client_id.clone(), qos, retain, subscription_ids, shared };
+                let before = self.queued.back().filter(|before| before.to.client_id == client_id);
+                let round = before.map_or(0, |before| before.round + u32::from(place < before.place));
+                let to = before
+                    .filter(|before| *before.to == to)
+                    .map_or_else(|| Arc::new(to), |before| Arc::clone(&before.to));
+                self.queued.push_back(Queued { round, place, expires_in_s: expires_in_ms.map(seconds), to });
+            }
+        }
+        // A connection counts as lost now.
+        let expires_in_ms = session.expires_in_ms.unwrap_or(u64::from(expiry_s) * 1000);
+        self.sessions.push_back(RestoredSession {
+            client_id,
+            username,
+            identity,
+            epoch,
+            node,
+            expiry_s,
+            expires_in_ms,
+            subscriptions,
+        });
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.sessions.is_empty() && self.queued.is_empty()
+    }
+
+    /// The places of the messages that are written next, once for each inbox.
+    pub(crate) fn places(&self) -> impl Iterator<Item = Place> {
+        self.queued.iter().map(|queued| queued.place)
+    }
+
+    /// The next part. It ends before a message that is not at hand, and leaves out one that nobody needs any more.
+    pub(crate) fn next(&mut self, message_at: impl Fn(Place) -> AtHand) -> Result<Vec<u8>, PayloadError> {
+        let mut part = Restore { number: self.number, sessions: Vec::new(), messages: Vec::new() };
+        let (mut bytes, mut last) = (0, None);
+        while bytes < RESTORE_PART_BYTES
+            && let Some(session) = self.sessions.pop_front()
+        {
+            bytes += size(&session)?;
+            part.sessions.push(session);
+        }
+        // A full part may still name as many recipients again, lest a large message be written for each of them.
+        let mut bytes_of_recipients = 0;
+        while bytes_of_recipients < RESTORE_PART_BYTES
+            && let Some(queued) = self.queued.front()
+        {
+            match message_at(queued.place) {
+                AtHand::No => break,
+                AtHand::Finished => {}
+                AtHand::Yes(mut message) => {
+                    if last.replace(queued.place) != Some(queued.place) {
+                        if bytes >= RESTORE_PART_BYTES {
+                            break;
+                        }
+                        if message.properties.expiry_s != queued.expires_in_s {
+                            Arc::make_mut(&mut message).properties.expiry_s = queued.expires_in_s;
+                        }
+                        bytes += size(&message)?;
+                        part.messages.push((message, Vec::new()));
+                    }
+                    bytes_of_recipients += size(&*queued.to)?;
+                    if let Some((_, recipients)) = part.messages.last_mut() {
+                        recipients.push(RestoredDelivery::clone(&queued.to));
+                    }
+                }
+            }
+            self.queued.pop_front();
+        }
+        self.number += 1;
+        payload::encode_as(INBOX_FORMAT_VERSION, &(self.at, part))
+    }
+}
+
+/// Whether a message has been read from the log.
+pub(crate) enum AtHand {
+    Yes(Arc<Message>),
+    No,
+    /// All its sessions have finished it since the state was read.
+    Finished,
+}
+
+/// A part out of a backup, as it is restored at this real time: without what has expired since.
+///
+/// # Errors
+/// A sentence when the bytes are no part.
+pub fn sessions_part(bytes: &[u8], now: ClusterTime) -> Result<Restore, String> {
+    let (at, mut part): (ClusterTime, Restore) =
+        payload::decode_up_to(INBOX_FORMAT_VERSION, bytes).map_err(|error| error.to_string())?;
+    let passed_ms = now.0.saturating_sub(at.0);
+    for session in part.sessions.iter_mut().filter(|session| session.expiry_s != NEVER_S) {
+        session.expires_in_ms = session.expires_in_ms.saturating_sub(passed_ms);
+    }
+    for (message, _) in &mut part.messages {
+        if let Some(expiry_s) = &mut Arc::make_mut(message).properties.expiry_s {
+            *expiry_s = seconds((u64::from(*expiry_s) * 1000).saturating_sub(passed_ms));
+        }
+    }
+    part.sessions.retain(|session| session.expires_in_ms > 0);
+    part.messages.retain(|(message, _)| message.properties.expiry_s != Some(0));
+    Ok(part)
+}
+
+fn seconds(ms: u64) -> u32 {
+    u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX)
+}
+
+fn size(item: &impl Serialize) -> Result<usize, PayloadError> {
+    payload::encode(item).map(|bytes| bytes.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_inbox::{Command, Housekeeping, InboxLimits, Step, Subscription};
+    use rollcall_test_stored_bytes::stored_in;
+    use rollcall_types::{ClientId, Epoch, LogIndex, MessageProperties, NodeId, QoS};
+    use std::num::NonZeroU32;
+
+    const AT: ClusterTime = ClusterTime(1_000_000);
+
+    fn session(id: &str, expiry_s: u32) -> RestoredSession {
+        let subscription = Subscription {
+            filter: "t".into(),
+            qos: QoS::ExactlyOnce,
+            no_local: true,
+            retain_as_published: false,
+            subscription_id: NonZeroU32::new(7),
+            retained: None,
+        };
+        RestoredSession {
+            client_id: ClientId::new(id).unwrap(),
+            username: "ada".into(),
+            identity: vec![1, 2],
+            epoch: Epoch(5),
+            node: NodeId(2),
+            expiry_s,
+            expires_in_ms: u64::from(expiry_s) * 1000,
+            subscriptions: vec![subscription],
+        }
+    }
+
+    fn queued(bytes: usize, expiry_s: Option<u32>, to: &[&str]) -> (Arc<Message>, Vec<RestoredDelivery>) {
+        let (qos, properties) = (QoS::ExactlyOnce, MessageProperties { expiry_s, ..MessageProperties::default() });
+        let delivery = |id: &&str| RestoredDelivery {
+            client_id: ClientId::new(id).unwrap(),
+            qos,
+            retain: true,
+            subscription_ids: NonZeroU32::new(7).into_iter().collect(),
+            shared: None,
+        };
+        (
+            Arc::new(Message { topic: "t".into(), payload: vec![9; bytes], qos, retain: false, properties }),
+            to.iter().map(delivery).collect(),
+        )
+    }
+
+    /// The parts of a group that holds this.
+    fn backed_up(held: &Restore) -> Vec<Vec<u8>> {
+        let mut state = InboxState::new(InboxLimits { messages: 10, bytes: 1 << 30, group_bytes: 1 << 30 });
+        let steps = vec![Step::Housekeeping(Housekeeping::Restore(Box::new(held.clone())))];
+        state.apply(LogIndex(1), &Command { now: ClusterTime(50), steps });
+        let mut parts = SessionParts::of(&state, AT);
+        let message_at = |place: Place| AtHand::Yes(Arc::clone(&held.messages[place.ordinal as usize].0));
+        std::iter::from_fn(|| (!parts.is_done()).then(|| parts.next(message_at).unwrap())).collect()
+    }
+
+    fn two_sessions() -> Restore {
+        let messages = vec![queued(1, Some(10), &["b"]), queued(2, Some(30), &["a", "b"]), queued(3, None, &["a"])];
+        Restore { number: 0, sessions: vec![session("a", 60), session("b", 10)], messages }
+    }
+
+    #[test]
+    fn sessions_are_written_and_read_as_ever() {
+        let written = backed_up(&two_sessions());
+        assert_eq!(stored_in(6, "backup-sessions", &[("a part", written[0].clone())]), written);
+        assert_eq!(sessions_part(&written[0], AT), Ok(two_sessions()));
+    }
+
+    #[test]
+    fn the_time_until_the_restore_counts_against_expiries() {
+        let part = sessions_part(&backed_up(&two_sessions())[0], ClusterTime(AT.0 + 10_000)).unwrap();
+        assert_eq!(part.sessions, [RestoredSession { expires_in_ms: 50_000, ..session("a", 60) }]);
+        assert_eq!(part.messages, [queued(2, Some(20), &["a", "b"]), queued(3, None, &["a"])]);
+    }
+
+    #[test]
+    fn a_message_that_fills_a_part_is_written_once_for_all_its_sessions() {
+        let held = Restore { messages: vec![queued(RESTORE_PART_BYTES, None, &["a", "b"]); 3], ..two_sessions() };
+        let parts = backed_up(&held).into_iter().map(|part| sessions_part(&part, AT).unwrap());
+        let counted: Vec<_> = parts.map(|part| (part.number, part.messages.len(), part.messages[0].1.len())).collect();
+        assert_eq!(counted, [(0, 1, 2), (1, 1, 2), (2, 1, 2)]);
+    }
+}
