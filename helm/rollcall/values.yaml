@@ -105,7 +105,7 @@ service:
     loadBalancerSourceRanges: []
 
 persistence:
-  # -- Size of each node's claim.
+  # -- Size of each node's claim. Persistent sessions may hold a quarter of it, 4 GiB at most, unless `config.limits.inbox_bytes` is set.
   size: 8Gi
   # -- Its storage class; empty: the cluster's default. Logs are synced before anything is acknowledged, so its sync time is the time of a CONNECT.
   storageClass: ""

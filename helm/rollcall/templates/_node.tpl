@@ -17,6 +17,8 @@
   value: $(ROLLCALL_NODE__NAME).{{ include "rollcall.domain" . }}
 - name: ROLLCALL_NODE__DATA_DIR
   value: /var/lib/rollcall/data
+- name: ROLLCALL_VOLUME_SIZE
+  value: {{ .Values.persistence.size | quote }}
 - name: ROLLCALL_CLUSTER__NAME
   value: {{ .Values.cluster.name | quote }}
 - name: ROLLCALL_CLUSTER__SEEDS

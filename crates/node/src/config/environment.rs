@@ -10,6 +10,7 @@ use super::{
     file::Merged,
     keys::{self, KEYS, Key, Kind},
 };
+use rollcall_quota::Limits;
 use std::path::PathBuf;
 use toml::{Table, Value};
 
@@ -18,6 +19,11 @@ const ADMIN_PASSWORD: &str = "ROLLCALL_ADMIN_PASSWORD";
 const ADMIN_PASSWORD_FILE: &str = "ROLLCALL_ADMIN_PASSWORD_FILE";
 /// No key of the file: the chart sets it, also for images of earlier releases, which refuse keys that they do not know.
 const ADMIN_FIREWALLED: &str = "ROLLCALL_ADMIN_FIREWALLED";
+/// The same of the data volume's size, as Kubernetes writes it. A claim's size cannot change in an upgrade, so
+/// `limits.inbox_bytes` follows it.
+const VOLUME_SIZE: &str = "ROLLCALL_VOLUME_SIZE";
+/// The journal may take twice the limit, and snapshots and the other groups need room, too.
+const VOLUME_PER_INBOX_BYTE: u64 = 4;
 /// Most entries that variables may make in one list of tables.
 const LIST_ENTRIES_MAX: usize = 1_000;
 
@@ -40,6 +46,10 @@ pub(super) fn apply(merged: &mut Merged, environment: impl IntoIterator<Item = (
         match name.as_str() {
             ADMIN_PASSWORD => special.admin_password = Some(Secret::new(value)),
             ADMIN_PASSWORD_FILE => special.admin_password_file = Some(PathBuf::from(value)),
+            VOLUME_SIZE => match bytes_of(&value) {
+                Some(bytes) => fit_inboxes(merged, bytes),
+                None => merged.problems.push(format!("{VOLUME_SIZE} must be a size such as 8Gi, not {value:?}")),
+            },
             ADMIN_FIREWALLED => match value.to_ascii_lowercase().parse() {
                 Ok(firewalled) => special.admin_firewalled = firewalled,
                 Err(_) => merged.problems.push(format!("{ADMIN_FIREWALLED} must be true or false, not {value:?}")),
@@ -52,6 +62,28 @@ pub(super) fn apply(merged: &mut Merged, environment: impl IntoIterator<Item = (
         }
     }
     special
+}
+
+/// Lowers the default of `limits.inbox_bytes` to what the volume holds. The key's own variable sorts before this one.
+fn fit_inboxes(merged: &mut Merged, volume_bytes: u64) {
+    const KEY: &str = "limits.inbox_bytes";
+    let fits = (volume_bytes / VOLUME_PER_INBOX_BYTE).max(1);
+    if fits < Limits::default().inbox_bytes && !merged.origins.contains_key(KEY) {
+        match set(merged, &variable_name(KEY), &fits.to_string()) {
+            Ok(()) => _ = merged.origins.insert(KEY.to_owned(), Origin::Environment(VOLUME_SIZE.to_owned())),
+            Err(sentence) => merged.problems.push(sentence),
+        }
+    }
+}
+
+/// Of `8Gi`, `1.5T` and the like.
+#[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // positive, and the cast saturates
+fn bytes_of(size: &str) -> Option<u64> {
+    let (size, base) = size.strip_suffix('i').map_or((size, 1000_f64), |size| (size, 1024_f64));
+    let (number, power) =
+        "KMGTPE".chars().zip(1..).find_map(|(unit, power)| Some((size.strip_suffix(unit)?, power)))?;
+    let number = number.parse::<f64>().ok().filter(|number| *number > 0.0)?;
+    Some((number * base.powi(power)) as u64)
 }
 
 fn order(name: &str) -> Vec<(usize, &str)> {
