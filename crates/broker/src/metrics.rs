@@ -55,7 +55,7 @@ pub fn describe_metrics() {
     describe_gauge!(
         "rollcall_shared_lag",
         Unit::Count,
-        "messages that members of shared subscriptions on this node were given and have not acknowledged"
+        "messages that members of shared subscriptions have not acknowledged; an inbox counts at its group's leader"
     );
     describe_gauge!(
         "rollcall_shared_group_lag",

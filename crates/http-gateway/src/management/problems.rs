@@ -9,7 +9,7 @@ impl Problem {
     pub(crate) const NO_SUCH_RESOURCE: Problem = Problem::new(
         StatusCode::NOT_FOUND,
         "not_found",
-        "there are cluster, nodes, partitions, quota, clients, presence/events, topics, shared-groups, retained, messages, \
+        "there are cluster, nodes, partitions, quota, clients, sessions, presence/events, topics, shared-groups, retained, messages, \
          users, policies, authenticators, block-rules, tokens, certificate-authorities, certificates, audit and backup below /api/v1/; a name is \
          URL-encoded into one path segment",
     );

@@ -138,7 +138,7 @@ pub const KEYS: &[Key] = &[
     key("limits.auth_failures_per_minute", U32, "Failed authentications from one source address, HTTP and MQTT. An address that many accounts come in from, such as a balancer's, has this limit many times, each for some of the user names."),
     key("limits.retained_messages", U32, "Topics with a retained message, whole cluster; each partition has an equal part."),
     key("limits.retained_bytes", U32, "Bytes of retained messages, their topics and properties, whole cluster; each partition has an equal part."),
-    key("limits.inbox_bytes", U63, "Bytes of persistent sessions and their queued messages, whole cluster; each inbox group has an equal part. A node's disk needs over twice as much."),
+    key("limits.inbox_bytes", U63, "Bytes of persistent sessions and their queued messages, whole cluster; each inbox group has an equal part."),
     key("limits.event_streams", U32, "Streams of presence events open at a time, each node."),
     key("limits.long_polls", U32, "Status queries that wait for a client (`wait`) at a time, each node."),
 

@@ -175,3 +175,22 @@ fn who_was_not_let_in_is_found_by_a_part_of_the_name() {
     assert_eq!(connection.ask("GET", "/api/v1/refusals?limit=0", GOOD).status(), 400);
     assert_eq!(connection.ask("GET", "/api/v1/refusals?client=a", GOOD).status(), 400);
 }
+
+#[test]
+fn sessions_are_listed_shown_and_deleted() {
+    let (running, mut connection) = running_as(Role::Operator);
+    let session = json!({
+        "client_id": "away", "username": "ada", "connected": false, "subscriptions": 2,
+        "queued_messages": 3, "queued_bytes": 40, "expiry_s": 60, "expires_in_ms": 500,
+    });
+    assert_eq!(parsed(&connection.ask("GET", "/api/v1/sessions/away", GOOD).body), session);
+    let page = parsed(&connection.ask("GET", "/api/v1/sessions?after=a%2Fb&limit=1", GOOD).body);
+    assert_eq!(page, json!({"sessions": [session], "next": "a/b"}));
+    for bad in ["limit=0", "limit=1001", "cursor=a"] {
+        assert_eq!(connection.ask("GET", &format!("/api/v1/sessions?{bad}"), GOOD).status, 400, "{bad}");
+    }
+    assert_eq!(connection.ask("DELETE", "/api/v1/sessions/away", GOOD).status, 204);
+    assert!(running.world.calls().contains(&Call::Kick("away".into(), true)));
+    *running.world.controlled.lock().unwrap() = Err(ControlError::NotConnected);
+    assert_eq!(parsed(&connection.ask("DELETE", "/api/v1/sessions/away", GOOD).body)["code"], "no_session");
+}
