@@ -11,7 +11,7 @@ use crate::{
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use rollcall_contracts::{ClientControl, ControlError, HeldSubscription, PersistentSession, SessionPage};
-use rollcall_inbox::{SessionView, Subscription};
+use rollcall_inbox::{Operation, Outcome, SessionView, Subscription};
 use rollcall_session::{Order, ReasonCode, RequestedSubscription, RetainHandling, SubscribeAnswer};
 use rollcall_types::{ClientId, Epoch, NodeId, split_shared};
 use std::{sync::Arc, time::Duration};
@@ -195,6 +195,14 @@ impl Broker {
             Err(_) => self.subscriptions.remove_away(&session, filter),
         };
         self.count_subscriptions();
+        if removed && let Some(link) = &session.inbox {
+            // It removes nothing more. Its outcome shows that the removal before it is committed.
+            let behind =
+                tokio::time::timeout(CHANGE_WITHIN, link.propose(Operation::Unsubscribe(link.attachment, Vec::new())));
+            if !matches!(behind.await, Ok(Ok(Outcome::Done))) {
+                return Err(ControlError::Unavailable { may_have_happened: true });
+            }
+        }
         if removed { Ok(true) } else { Err(ControlError::NotSubscribed) }
     }
 

@@ -89,7 +89,7 @@ impl From<SessionView> for PersistentSession {
 /// Persistent sessions in the order of their client ids.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SessionPage {
-    /// May be fewer than were asked for, also before the last page.
+    /// Those that have not expired.
     pub sessions: Vec<PersistentSession>,
     /// There are more behind this client id.
     pub next: Option<ClientId>,

@@ -199,7 +199,7 @@ pub const LIMIT_KEYS: [LimitKey; 31] = [
         "inbox_bytes",
         LimitScope::Instance,
         "bytes of persistent sessions and their queued messages",
-        r#"rollcall_messages_dropped_total{reason="queue_full"}"#,
+        r#"rollcall_quota_limited_total{kind="inbox_bytes"}"#,
     ),
     key(
         "event_streams",

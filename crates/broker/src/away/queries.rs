@@ -6,9 +6,6 @@ use rollcall_contracts::{ControlError, InboxLog, PersistentSession, SessionPage,
 use rollcall_inbox::{Answer, Housekeeping, Outcome, Query, SessionView};
 use rollcall_types::{ClientId, Epoch, InboxGroup};
 
-/// The group keeps a session a while beyond its time, but no client can resume it.
-const EXPIRED: Option<u64> = Some(0);
-
 /// From the replica here, if this node leads the group.
 pub(crate) fn answer_if_leader(log: &dyn InboxLog, group: InboxGroup, query: &Query) -> Option<Answer> {
     let mut answer = None;
@@ -46,7 +43,7 @@ impl Broker {
     pub(crate) async fn session_in_inbox(&self, client_id: &ClientId) -> Result<Option<SessionView>, ControlError> {
         let Some(log) = self.inbox_log() else { return Ok(None) };
         let found = sessions(&**log, log.group_of(client_id), Query::Session(client_id.clone())).await?;
-        Ok(found.into_iter().find(|session| session.expires_in_ms != EXPIRED))
+        Ok(found.into_iter().next())
     }
 
     pub(crate) async fn sessions_in_inboxes(
@@ -61,7 +58,6 @@ impl Broker {
         let more = sessions.len() > limit;
         sessions.truncate(limit);
         let next = sessions.last().filter(|_| more).map(|last| last.client_id.clone());
-        sessions.retain(|session| session.expires_in_ms != EXPIRED);
         Ok(SessionPage { sessions, next })
     }
 

@@ -187,9 +187,9 @@ fn sessions_are_listed_shown_and_deleted() {
     let page = parsed(&connection.ask("GET", "/api/v1/sessions?after=a%2Fb&limit=1", GOOD).body);
     assert_eq!(page, json!({"sessions": [session], "next": "a/b"}));
     for bad in ["limit=0", "limit=1001", "cursor=a"] {
-        assert_eq!(connection.ask("GET", &format!("/api/v1/sessions?{bad}"), GOOD).status, 400, "{bad}");
+        assert_eq!(connection.ask("GET", &format!("/api/v1/sessions?{bad}"), GOOD).status(), 400, "{bad}");
     }
-    assert_eq!(connection.ask("DELETE", "/api/v1/sessions/away", GOOD).status, 204);
+    assert_eq!(connection.ask("DELETE", "/api/v1/sessions/away", GOOD).status(), 204);
     assert!(running.world.calls().contains(&Call::Kick("away".into(), true)));
     *running.world.controlled.lock().unwrap() = Err(ControlError::NotConnected);
     assert_eq!(parsed(&connection.ask("DELETE", "/api/v1/sessions/away", GOOD).body)["code"], "no_session");
