@@ -51,7 +51,11 @@ pub fn describe_metrics() {
     );
     describe_counter!(SESSIONS_STUCK, Unit::Count, "times a slow consumer took nothing and was waited for no more");
     describe_counter!(LIMITED, Unit::Count, "refused or cut because a limit was reached, by kind of limit");
-    describe_gauge!(SUBSCRIPTIONS, Unit::Count, "subscriptions of this node's sessions");
+    describe_gauge!(
+        SUBSCRIPTIONS,
+        Unit::Count,
+        "subscriptions of this node's sessions, and of those away in the inbox groups that it leads"
+    );
     describe_gauge!(
         "rollcall_shared_lag",
         Unit::Count,
