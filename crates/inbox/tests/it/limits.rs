@@ -1,0 +1,79 @@
+//! Limits of an inbox and of its group, and pressure.
+
+use crate::world::*;
+
+/// Counts so many bytes.
+fn sized(topic: &str, bytes: usize) -> Publish {
+    publish(topic, &"x".repeat(bytes - 64 - topic.len()), AtLeastOnce)
+}
+
+#[test]
+fn an_inbox_takes_a_thousand_messages_and_a_window_more_while_connected() {
+    let mut world = World::default();
+    let [away, _] = ["away", "here"].map(|name| world.subscriber(name, "t"));
+    world.detach(away, 0, 10);
+    world.publish_times(5100, sized("t", 100));
+    assert_eq!(["away", "here"].map(|name| world.items(Reader::Client(client(name))).len()), [1000, 5096]);
+    assert_eq!(world.state.counts().dropped_full, 4104);
+    assert_eq!(world.state.counts().bytes, 5096 * 100 + 6096 * 32 + 2 * 1024);
+}
+
+#[test]
+fn an_empty_inbox_takes_any_message_and_a_full_one_tells_of_missed_events() {
+    let mut world = World::limited(10, 100, u64::MAX);
+    let car = world.subscriber("car", "$events/#");
+    assert_eq!(world.publish(sized("$events/a", 500)).inboxes, 1);
+    let before = world.index();
+    assert_eq!(world.publish(sized("$events/a", 80)).inboxes, 0);
+    let ask = Ask { reader: Reader::Connection(car), from: 1, messages: 1, bytes: 1 };
+    assert_eq!(world.state.read(&ask, world.now).unwrap().missed_events, 1);
+    assert_eq!(world.state.changed(world.node, before).attachments, Some(vec![car]));
+}
+
+#[test]
+fn beyond_half_of_the_group_each_inbox_has_an_even_share_and_none_is_added() {
+    let mut world = World::limited(u32::MAX, u64::MAX, 60_000);
+    for name in ["a", "b"] {
+        let away = world.subscriber(name, name);
+        world.detach(away, 0, 10);
+    }
+    world.subscriber("c", "c");
+    world.publish_times(50, sized("a", 1000 - 32));
+    world.publish_times(50, sized("b", 1000 - 32));
+    assert_eq!(["a", "b"].map(|name| world.items(Reader::Client(client(name))).len()), [26, 10]);
+    assert_eq!(world.publish(sized("c", 30_000)).inboxes, 0, "never more than the whole");
+    assert_eq!(world.publish(sized("c", 15_000)), Queued { inboxes: 1, unserved: vec![], pressure: 1000 });
+    assert_eq!(world.publish(sized("c", 100)).inboxes, 0);
+    assert_eq!(world.operate(Operation::Attach(connection("d", 1).into())), Outcome::Full);
+    assert!(world.attach(connection("a", 2)).resumed);
+}
+
+#[test]
+fn what_waits_for_another_group_is_never_dropped() {
+    let mut world = World::limited(0, 0, 2048);
+    let sensor = world.attach(connection("sensor", 1)).attachment;
+    let large = Publish { id: 9, ..sized("t", 5000) };
+    world.operate(accept(sensor, large.clone()));
+    world.detach(sensor, 0, 0);
+    assert_eq!(world.state.to_relay(), [(InboxGroup(3), 5000)]);
+    assert_eq!(world.items(Reader::Group(InboxGroup(3)))[0].relay, Some(Box::new((large.to, 9))));
+    world.housekeep(Housekeeping::Relayed(InboxGroup(3), 1));
+    assert_eq!((world.state.to_relay(), world.state.counts()), (vec![], Counts::default()));
+}
+
+#[test]
+fn only_a_reader_that_makes_progress_presses_publishers() {
+    let mut world = World::limited(1000, 2000, u64::MAX);
+    let car = world.subscriber("car", "t");
+    world.now = ClusterTime(5000);
+    assert_eq!(world.publish_times(10, sized("t", 100)).pressure, 0);
+    assert_eq!(world.publish(sized("t", 100)).pressure, 100, "being idle is not being stalled");
+    assert_eq!([5999, 6000].map(|now| world.state.pressure("t", ClusterTime(now))), [100, 0]);
+    world.now = ClusterTime(6000);
+    world.report(below(car, 0));
+    assert_eq!(world.publish(sized("t", 100)).pressure, 0);
+    world.report(below(car, 1));
+    assert_eq!(world.publish(sized("t", 100)).pressure, 200);
+    world.detach(car, 0, 10);
+    assert_eq!(world.publish(sized("t", 100)).pressure, 0);
+}

@@ -1,0 +1,12 @@
+//! The rules of an inbox group, seen through its public door.
+#![allow(clippy::unwrap_used, missing_docs)]
+
+mod limits;
+mod messages;
+mod naive;
+mod properties;
+mod questions;
+mod sessions;
+mod shared;
+mod stored;
+mod world;

@@ -1,0 +1,134 @@
+//! Order, exactly once, expiry, and retained messages.
+
+use crate::world::*;
+
+fn under(epoch: u64, payload: &str) -> Publish {
+    Publish { publisher: Some((client("sensor"), Epoch(epoch))), ..publish("t", payload, ExactlyOnce) }
+}
+
+#[test]
+fn an_earlier_connection_puts_no_old_value_behind_a_new_one() {
+    let mut world = World::default();
+    world.subscriber("car", "t");
+    world.publish(under(2, "new"));
+    world.now = ClusterTime(3_600_000);
+    assert_eq!(world.operate(Operation::Publish(under(1, "old"))), Outcome::Stale, "not after a long pause, either");
+    assert_eq!(world.inbox("car"), "0:new");
+}
+
+#[test]
+fn a_will_comes_once_and_nothing_of_its_connection_comes_behind_it() {
+    let mut world = World::default();
+    world.subscriber("car", "t");
+    let sensor = world.attach(connection("sensor", 1)).attachment;
+    for _ in 0..2 {
+        let taken = world.housekeep(from_feed(vec![under(1, "will")], &[], &[("sensor", 1)]));
+        assert_eq!(taken, Outcome::TakenThrough(Some(FIRST_READ), vec![]));
+    }
+    assert_eq!(world.operate(Operation::Publish(under(1, "late"))), Outcome::Stale);
+    assert_eq!(world.operate(accept(sensor, under(1, "late"))), Outcome::Stale);
+    world.publish(under(2, "back"));
+    assert_eq!(world.inbox("car"), "0:will 1:back");
+}
+
+#[test]
+fn an_accepted_identifier_is_noted_across_owners_until_its_pubrel() {
+    let mut world = World::default();
+    world.subscriber("car", "t");
+    let first = world.attach(connection("sensor", 1)).attachment;
+    world.operate(accept(first, under(1, "a")));
+    world.fence();
+    let Attached { attachment, accepted, .. } = world.attach(connection("sensor", 2));
+    assert_eq!(world.operate(accept(attachment, under(2, "a"))), Outcome::Queued(Queued::default()));
+    world.report(Progress { released: accepted, ..below(attachment, 0) });
+    world.operate(accept(attachment, under(2, "b")));
+    assert_eq!(world.inbox("car"), "0:a 1:b");
+    assert_eq!(world.text(Reader::Group(InboxGroup(3))), "0:a 1:b");
+}
+
+#[test]
+fn a_take_counts_only_where_the_bookmark_stands() {
+    let mut world = World::default();
+    world.subscriber("car", "t");
+    for (from, until, payload, stands) in [(1, 2, "early", 0), (0, 1, "a", 1), (0, 2, "again", 1), (1, 5, "b", 5)] {
+        assert_eq!(world.housekeep(from_group(from, until, vec![under(1, payload)])), Outcome::TakenUntil(stands));
+    }
+    assert_eq!(world.inbox("car"), "0:a 1:b");
+}
+
+#[test]
+fn after_its_pubrec_a_message_is_never_read_again() {
+    let mut world = World::default();
+    let car = world.subscriber("car", "t");
+    world.publish_times(4, under(1, "a"));
+    let entry = world.index();
+    world.report(Progress { received: vec![1], finished: vec![2], ..below(car, 1) });
+    world.fence();
+    assert_eq!(world.inbox("car"), "1:PUBREL 3:a");
+    assert_eq!(world.state.needed_of(entry), [3]);
+}
+
+#[test]
+fn what_may_have_been_sent_at_qos_2_does_not_expire() {
+    let mut world = World::default();
+    let car = world.subscriber("car", "t");
+    for (payload, qos) in [("held", ExactlyOnce), ("sent", AtLeastOnce), ("unsent", ExactlyOnce)] {
+        world.publish(expiring(publish("t", payload, qos), 2));
+    }
+    assert_eq!(world.state.next_expiry(), None);
+    world.detach(car, 2, 10);
+    world.now = world.state.next_expiry().unwrap();
+    world.housekeep(Housekeeping::Expire(1));
+    assert_eq!(world.inbox("car"), "0:held");
+    assert_eq!((world.state.counts().dropped_expired, world.state.next_expiry()), (2, Some(ClusterTime(10_000))));
+}
+
+#[test]
+fn a_message_for_one_client_needs_no_filter_but_the_right_epoch() {
+    let mut world = World::default();
+    world.attach(connection("car", 2));
+    assert_eq!(world.operate(Operation::Send(client("car"), Epoch(3), direct("early", 0))), Outcome::Stale);
+    world.operate(Operation::Send(client("car"), Epoch(2), direct("a", 0)));
+    assert_eq!(world.inbox("car"), "0:a");
+}
+
+#[test]
+fn retained_messages_fill_half_an_inbox_and_the_next_owner_goes_on() {
+    let mut world = World::limited(4, u64::MAX, u64::MAX);
+    let car = world.attach(connection("car", 1)).attachment;
+    world.subscribe(car, with_retained("#"));
+    assert_eq!(world.operate(copy(car, &["a", "b", "c"])), Outcome::Copied(2));
+    world.subscribe(car, subscription("#", AtLeastOnce));
+    let Attached { attachment: car, subscriptions, .. } = world.attach(connection("car", 2));
+    assert_eq!(
+        subscriptions[0].retained,
+        Some(RetainedBookmark { partition: PartitionId(2), after: Some("b".into()) })
+    );
+    world.report(below(car, 1));
+    assert_eq!(world.operate(copy(car, &["c"])), Outcome::Copied(1));
+    assert_eq!(world.operate(copy(car, &["c"])), Outcome::Stale);
+    assert_eq!(world.inbox("car"), "1:b 2:c");
+}
+
+#[test]
+fn a_live_retained_message_crosses_out_its_copy() {
+    let mut world = World::default();
+    let car = world.attach(connection("car", 1)).attachment;
+    world.subscribe(car, with_retained("#"));
+    world.publish(retained("a", "newer"));
+    world.publish(publish("b", "passing", AtLeastOnce));
+    assert_eq!(world.operate(copy(car, &["a", "b"])), Outcome::Copied(2));
+    assert_eq!(world.inbox("car"), "0:newer 1:passing 2:b");
+}
+
+#[test]
+fn with_too_many_topics_crossed_out_further_copies_are_dropped() {
+    let mut world = World::default();
+    let car = world.attach(connection("car", 1)).attachment;
+    world.subscribe(car, with_retained("#"));
+    world.housekeep(from_group(0, 1, (0..=65_536).map(|topic| retained(&topic.to_string(), "")).collect()));
+    world.report(below(car, u64::MAX));
+    let before = world.state.counts();
+    assert_eq!(world.operate(copy(car, &["65536", "other"])), Outcome::Copied(2));
+    assert_eq!(world.state.counts(), Counts { dropped_full: before.dropped_full + 2, ..before });
+}

@@ -1,0 +1,84 @@
+//! Pages, and the changes that nodes follow.
+
+use crate::world::*;
+
+#[test]
+fn a_page_is_bounded_and_says_where_to_read_on() {
+    let mut world = World::default();
+    let car = world.subscriber("car", "t");
+    world.publish_times(5, publish("t", "a", AtLeastOnce));
+    world.report(Progress { finished: vec![2, 4], ..below(car, 0) });
+    for _connected_then_away in 0..2 {
+        let read = |from, messages, bytes| {
+            let ask = Ask { reader: Reader::Client(client("car")), from, messages, bytes };
+            let page = world.state.read(&ask, world.now).unwrap();
+            (page.items.iter().map(|item| item.number).collect::<Vec<_>>(), page.next, page.more)
+        };
+        assert_eq!(read(0, 2, 1000), (vec![0, 1], 3, true));
+        assert_eq!(read(0, 9, 1), (vec![0], 1, true));
+        assert_eq!(read(2, 1, 1000), (vec![3], 5, false));
+        assert_eq!(read(7, 1, 1000), (vec![], 7, false), "a replica that lags sends no reader back");
+        world.fence();
+    }
+}
+
+#[test]
+fn a_follower_is_never_sent_back_and_is_told_what_a_snapshot_has_lost() {
+    let mut world = World::default();
+    world.subscriber("car", "t");
+    world.publish(publish("t", "a", AtLeastOnce));
+    world.state = world.reloaded();
+    world.subscriber("van", "u");
+    let (state, through) = (&world.state, LogIndex(99));
+    assert_eq!(state.changed(world.node, through), Changed { through, attachments: Some(vec![]) });
+    assert_eq!(state.route_changes(through, 1), Some(RouteChanges { through, routes: vec![] }));
+    assert_eq!([2, 3].map(|after| state.changed(world.node, LogIndex(after)).attachments), [None, Some(vec![])]);
+    assert_eq!([1, 2].map(|after| state.route_changes(LogIndex(after), 1).is_some()), [false, true]);
+}
+
+#[test]
+fn route_changes_come_in_whole_entries_while_they_are_kept() {
+    let mut world = World::default();
+    let car = world.attach(connection("car", 1)).attachment;
+    let many = |count, prefix: &str| {
+        Operation::Subscribe(car, (0..count).map(|n| subscription(&format!("{n}{prefix}"), AtLeastOnce)).collect())
+    };
+    let outcomes = [3, 3, 4].map(|count| world.operate(many(count, "")));
+    assert_eq!(outcomes, [2, 2, 4].map(|index| Outcome::Subscribed(LogIndex(index))));
+    let changes = world.state.route_changes(LogIndex(0), 1).unwrap();
+    assert_eq!((changes.through, changes.routes.len()), (LogIndex(2), 3));
+    assert_eq!(world.state.routes("0", 2), changes.routes[1..]);
+    world.operate(many(70, &"x".repeat(65_000)));
+    assert_eq!(world.state.route_changes(LogIndex(4), 1), None);
+}
+
+#[test]
+fn pages_of_sessions_are_bounded_in_number_and_bytes() {
+    let mut world = World::default();
+    world.attach(connection("c", 1));
+    world.attach(connection("a", 1));
+    world.attach(Attach { identity: vec![0; 512 << 10], ..connection("b", 1) });
+    let names = |after: Option<&str>, most| {
+        let Answer::Sessions(page) = world.state.answer(&Query::Sessions(after.map(client), most), world.now) else {
+            panic!()
+        };
+        page.iter().map(|view| view.client_id.as_str()).collect::<String>()
+    };
+    assert_eq!([names(None, 1), names(None, 9), names(Some("b"), 9), names(Some("c"), 9)], ["a", "ab", "c", ""]);
+}
+
+#[test]
+fn operators_see_who_has_a_filter_and_how_far_members_lag() {
+    let mut world = World::default();
+    world.subscriber("car", "t");
+    world.subscriber("one", JOBS);
+    world.publish_times(2, job("a", AtLeastOnce));
+    world.fence();
+    let row = |filter: &str, members| {
+        Answer::Filters(vec![FilterUse { filter: filter.into(), away: vec![(world.node, 1)], members }])
+    };
+    let member = Member { client_id: client("one"), node: world.node, connected: false, lag: 2 };
+    assert_eq!(world.state.answer(&filters(JOBS, ""), world.now), row(JOBS, vec![member]));
+    assert_eq!(world.state.answer(&filters("", JOBS), world.now), row("t", vec![]));
+    assert_eq!(["jobs", "t"].map(|topic| world.state.wants_shared(topic)), [true, false]);
+}

@@ -1,0 +1,150 @@
+//! What many sessions cost: memory of this process, and the time of a message, which is only printed.
+#![allow(clippy::unwrap_used, missing_docs)]
+#![allow(clippy::disallowed_methods, reason = "times are figures for people, not rules")]
+#![cfg(target_os = "linux")]
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rollcall_inbox::*;
+use rollcall_test_stored_bytes::{decode, encode};
+use rollcall_types::*;
+
+/// The cost of one depends little on how many there are, and a build without optimization is slow.
+const SESSIONS: u64 = if cfg!(debug_assertions) { 5000 } else { 100_000 };
+const MESSAGES: u64 = 100;
+const OPERATIONS_OF_A_BATCH: usize = 100;
+/// With its messages, beside its subscription.
+const BYTES_A_SESSION_MAX: u64 = 1300;
+
+fn resident_bytes() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find(|line| line.starts_with("RssAnon:")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
+}
+
+struct Group {
+    state: InboxState,
+    index: u64,
+    busy: Duration,
+}
+
+impl Group {
+    fn new() -> Group {
+        let state = InboxState::new(InboxLimits { group_bytes: u64::MAX, ..InboxLimits::default() });
+        Group { state, index: 0, busy: Duration::ZERO }
+    }
+
+    fn operate(&mut self, operations: impl Iterator<Item = Operation>) {
+        let mut rest = operations.peekable();
+        while rest.peek().is_some() {
+            self.index += 1;
+            let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
+            let operations = rest.by_ref().take(OPERATIONS_OF_A_BATCH).collect();
+            let steps = vec![Step::Batch(Batch { owner, number: OperationNumber(self.index), operations })];
+            let (command, began) = (Command { now: ClusterTime(self.index), steps }, Instant::now());
+            self.state.apply(LogIndex(self.index), &command);
+            self.busy += began.elapsed();
+        }
+    }
+
+    /// One message to each topic. Sizes and ordinals differ from round to round, as they do in life.
+    fn publish(&mut self, topics: u64, round: u64) {
+        self.operate((0..topics).map(|n| {
+            let n = (n + round * 37) % topics;
+            let (topic, payload) = (format!("fleet/{n}"), vec![0; 100 + round as usize % 20]);
+            let message = Message {
+                topic,
+                payload,
+                qos: QoS::AtLeastOnce,
+                retain: false,
+                properties: MessageProperties::default(),
+            };
+            let publisher = Some((ClientId::new(&format!("sensor-{}", n % 1000)).unwrap(), Epoch(1)));
+            let to = Recipients { plain: true, ..Recipients::default() };
+            Operation::Publish(Publish { message: Arc::new(message), publisher, id: 0, to })
+        }));
+    }
+}
+
+fn attach(n: u64, epoch: u64) -> Operation {
+    let (client_id, username) = (ClientId::new(&format!("car-{n}")).unwrap(), "fleet".into());
+    let (epoch, session, identity) = (Epoch(epoch), Epoch(1), vec![0; 8]);
+    Operation::Attach(Attach { client_id, epoch, session, username, identity, expiry_s: 60, imports: false }.into())
+}
+
+fn subscribe(n: u64, topics: u64) -> Operation {
+    let (filter, qos) = (format!("fleet/{}", n % topics), QoS::AtLeastOnce);
+    let one = Subscription {
+        filter,
+        qos,
+        no_local: false,
+        retain_as_published: false,
+        subscription_id: None,
+        retained: None,
+    };
+    Operation::Subscribe(Attachment(n), vec![one])
+}
+
+fn detach(n: u64) -> Operation {
+    Operation::Detach { progress: line(n, 0), sent: 0, expiry_s: u32::MAX }
+}
+
+fn line(n: u64, below: u64) -> Progress {
+    Progress { attachment: Attachment(n), below, ..Progress::default() }
+}
+
+fn away(topics: u64) -> Group {
+    let before = resident_bytes();
+    let mut group = Group::new();
+    group.operate((1..=SESSIONS).flat_map(|n| [attach(n, 1), detach(n)]));
+    let attached = resident_bytes();
+    group.operate((1..=SESSIONS).flat_map(|n| [attach(n, 2), subscribe(SESSIONS + n, topics), detach(SESSIONS + n)]));
+    let subscriptions = resident_bytes() - attached;
+    (0..MESSAGES).for_each(|round| group.publish(topics, round));
+    let bytes = (resident_bytes() - before - subscriptions) / SESSIONS;
+    println!("{topics} topics: {bytes} bytes a session, and {} its subscription", subscriptions / SESSIONS);
+    assert_eq!(group.state.counts().messages, SESSIONS * MESSAGES);
+    assert!(bytes <= BYTES_A_SESSION_MAX, "{bytes} bytes a session");
+    group
+}
+
+fn print_snapshot(state: &InboxState) {
+    let began = Instant::now();
+    let (snapshot, taken) = (state.snapshot(), began.elapsed());
+    let (bytes, began) = (encode(&snapshot), Instant::now());
+    let (read, loaded) = (decode::<InboxState>(&bytes), began.elapsed());
+    assert_eq!(read.counts(), state.counts());
+    println!("snapshot: {} bytes a session, taken in {taken:?}, loaded in {loaded:?}", bytes.len() as u64 / SESSIONS);
+}
+
+/// Publish, wake, read, and a report for every ten messages.
+fn print_time(fan_out: u64) {
+    let mut group = Group::new();
+    let topics = 1000 / fan_out;
+    group.operate((1..=1000).flat_map(|n| [attach(n, 1), subscribe(n, topics)]));
+    let mut best = Duration::MAX;
+    for round in 0..MESSAGES {
+        let after = LogIndex(group.index);
+        group.publish(topics, round);
+        let began = Instant::now();
+        for attachment in group.state.changed(NodeId(1), after).attachments.unwrap() {
+            let ask = Ask { reader: Reader::Connection(attachment), from: round, messages: 100, bytes: u32::MAX };
+            assert_eq!(group.state.read(&ask, ClusterTime(0)).unwrap().items.len(), 1);
+        }
+        group.busy += began.elapsed();
+        if round % 10 == 9 {
+            group.operate([Operation::Progress((1..=1000).map(|n| line(n, round + 1)).collect())].into_iter());
+            best = best.min(std::mem::take(&mut group.busy));
+        }
+    }
+    println!("to {fan_out}: {:?} a message at best", best / (10 * topics as u32));
+}
+
+#[test]
+fn a_session_that_is_away_with_a_hundred_messages_costs_about_a_kilobyte() {
+    // Both are kept, or the second would use the memory of the first.
+    let groups = [away(1), away(SESSIONS)];
+    groups.iter().for_each(|group| print_snapshot(&group.state));
+    [1, 50].into_iter().for_each(print_time);
+}
