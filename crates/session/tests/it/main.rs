@@ -4,6 +4,7 @@
 mod authenticating;
 mod connecting;
 mod endings;
+mod inbox;
 mod keeping_alive;
 mod publishing;
 mod queueing;

@@ -27,6 +27,8 @@ pub(crate) struct FakeStore {
     pub(crate) all_released: AtomicBool,
     /// Epochs of claims made on other nodes.
     pub(crate) elsewhere: Mutex<BTreeMap<ClientId, Epoch>>,
+    /// The session that each claim names.
+    pub(crate) session: Mutex<Option<Epoch>>,
     /// What each claim displaces.
     pub(crate) displaced: Mutex<Option<Displaced>>,
     /// Keep-alives on record.
@@ -51,6 +53,7 @@ impl Default for FakeStore {
             all_released: AtomicBool::new(true),
             elsewhere: Mutex::default(),
             displaced: Mutex::default(),
+            session: Mutex::default(),
             keep_alives: Mutex::default(),
             keep_alive: Mutex::default(),
             session_expiries: Mutex::default(),
@@ -108,7 +111,11 @@ impl PresenceStore for FakeStore {
         abandoned.1 = true;
         match *self.refuse.lock().unwrap() {
             Some(error) => Err(error),
-            None => Ok(ClaimGranted { epoch, displaced: *self.displaced.lock().unwrap(), session: None }),
+            None => Ok(ClaimGranted {
+                epoch,
+                displaced: *self.displaced.lock().unwrap(),
+                session: *self.session.lock().unwrap(),
+            }),
         }
     }
 

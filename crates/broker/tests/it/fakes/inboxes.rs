@@ -1,0 +1,114 @@
+//! One inbox group with the real rules and no Raft, whose commits can be held back.
+
+use std::sync::{Arc, Mutex};
+
+use async_trait::async_trait;
+use rollcall_contracts::{Fetched, InboxError, InboxLog, Proposed, Room};
+use rollcall_inbox::{
+    Answer, Ask, Batch, Changed, Command, Counts, Housekeeping, InboxState, Item, Operation, Outcome, Page, Place,
+    Query, Step, StepOutcome,
+};
+use rollcall_types::{ClientId, ClusterTime, InboxGroup, Incarnation, LogIndex, NodeId, OperationNumber, Owner};
+use tokio::sync::watch;
+
+const NODE: NodeId = NodeId(1);
+const NOW: ClusterTime = ClusterTime(1);
+
+/// Operations are applied at once; their outcomes wait while `held`.
+#[derive(Default)]
+pub(crate) struct FakeInboxes {
+    log: Mutex<Log>,
+    applied: watch::Sender<LogIndex>,
+    pub(crate) held: watch::Sender<bool>,
+}
+
+#[derive(Default)]
+struct Log {
+    state: InboxState,
+    entries: Vec<Command>,
+    batches: u64,
+}
+
+impl FakeInboxes {
+    pub(crate) fn counts(&self) -> Counts {
+        self.log.lock().unwrap().state.counts()
+    }
+
+    pub(crate) async fn until(&self, holds: impl Fn(Counts) -> bool) {
+        let mut applied = self.applied.subscribe();
+        while !holds(self.counts()) {
+            tokio::time::timeout(std::time::Duration::from_secs(10), applied.changed()).await.unwrap().unwrap();
+        }
+    }
+
+    fn apply(&self, log: &mut Log, step: Step) -> Outcome {
+        let (index, command) = (LogIndex(log.entries.len() as u64 + 1), Command { now: NOW, steps: vec![step] });
+        let outcome = log.state.apply(index, &command).remove(0);
+        log.entries.push(command);
+        self.applied.send_replace(index);
+        match outcome {
+            StepOutcome::Batch(mut outcomes) => outcomes.remove(0),
+            StepOutcome::Housekeeping(outcome) => outcome,
+            StepOutcome::Refused => panic!("nobody is fenced"),
+        }
+    }
+}
+
+#[async_trait]
+impl InboxLog for FakeInboxes {
+    fn groups(&self) -> Vec<InboxGroup> {
+        vec![InboxGroup(0)]
+    }
+
+    fn is_founded(&self) -> bool {
+        true
+    }
+
+    fn group_of(&self, _: &ClientId) -> InboxGroup {
+        InboxGroup(0)
+    }
+
+    fn propose(&self, _: InboxGroup, incarnation: Incarnation, operation: Operation) -> Proposed {
+        let mut log = self.log.lock().unwrap();
+        log.batches += 1;
+        let (owner, number) = (Owner { node: NODE, incarnation }, OperationNumber(log.batches));
+        let outcome = self.apply(&mut log, Step::Batch(Batch { owner, number, operations: vec![operation] }));
+        let mut held = self.held.subscribe();
+        Box::pin(async move { held.wait_for(|held| !held).await.map(|_| outcome).map_err(|_| InboxError::NotServing) })
+    }
+
+    fn room(&self, _: InboxGroup) -> Option<Room> {
+        None
+    }
+
+    async fn housekeep(&self, _: InboxGroup, step: Housekeeping) -> Result<Outcome, InboxError> {
+        Ok(self.apply(&mut self.log.lock().unwrap(), Step::Housekeeping(step)))
+    }
+
+    async fn read(&self, _: InboxGroup, _: LogIndex, asks: Vec<Ask>) -> Result<Vec<Fetched>, InboxError> {
+        let log = self.log.lock().unwrap();
+        let at = |place: Place| log.entries[place.index.0 as usize - 1].messages()[place.ordinal as usize].clone();
+        let fetch = |Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay }| {
+            let message: Option<Arc<_>> = Option::map(message, at);
+            Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay }
+        };
+        let read = |ask| {
+            let Page { items, next, more, missed_events } = log.state.read(ask, NOW)?;
+            Some(Page { items: items.into_iter().map(fetch).collect(), next, more, missed_events })
+        };
+        Ok(asks.iter().map(read).collect())
+    }
+
+    async fn changed(&self, _: InboxGroup, after: LogIndex) -> Result<Changed, InboxError> {
+        self.applied.subscribe().wait_for(|applied| *applied > after).await.unwrap();
+        Ok(self.log.lock().unwrap().state.changed(NODE, after))
+    }
+
+    async fn query(&self, _: InboxGroup, query: Query) -> Result<(LogIndex, Answer), InboxError> {
+        Ok((*self.applied.borrow(), self.log.lock().unwrap().state.answer(&query, NOW)))
+    }
+
+    fn look_if_leader(&self, _: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {
+        look(&self.log.lock().unwrap().state, NOW);
+    }
+}

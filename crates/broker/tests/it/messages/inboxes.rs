@@ -1,0 +1,131 @@
+//! Sessions with an inbox: what waits for a commit, and what a CONNECT leaves behind.
+
+use std::num::NonZeroU16;
+use std::sync::Arc;
+
+use rollcall_broker::{Extensions, HeldClaim, Subscribed};
+use rollcall_contracts::FanOut;
+use rollcall_inbox::Recipients;
+use rollcall_session::{PublishVerdict, Receipt, RequestedSubscription, RetainHandling};
+use rollcall_types::{DisconnectReason, Epoch, InboxGroup, QoS};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+use crate::fakes::{FakeBoard, FakeInboxes};
+use crate::world::{World, arrived, message_at, poll, publishes, requested, topics};
+
+const ACCEPTED: PublishVerdict = PublishVerdict::Accepted { matched: true };
+
+struct Node {
+    world: World,
+    log: Arc<FakeInboxes>,
+    board: Arc<FakeBoard>,
+    _tasks: JoinSet<()>,
+}
+
+impl Node {
+    /// Claims name this session.
+    fn new(session: Option<Epoch>) -> Self {
+        let (log, board) = (Arc::new(FakeInboxes::default()), Arc::new(FakeBoard::default()));
+        let world = World::with(Extensions {
+            inboxes: Some(log.clone()),
+            routes: Some(board.clone()),
+            ..Extensions::default()
+        });
+        *world.store.session.lock().unwrap() = session;
+        let inboxes = vec![(InboxGroup(0), Recipients { plain: true, ..Recipients::default() })];
+        *world.peers.spread.lock().unwrap() = Some(FanOut { inboxes, ..FanOut::here() });
+        let _tasks = JoinSet::from_iter([world.broker.clone().serve_inboxes()]);
+        Node { world, log, board, _tasks }
+    }
+
+    async fn connect(&self) -> HeldClaim {
+        self.world.connect_for("a", false, 60).await
+    }
+
+    async fn subscribe(&self, held: &HeldClaim, qos: QoS) {
+        let asked = RequestedSubscription { qos, retain_handling: RetainHandling::Never, ..requested("#") };
+        if let Subscribed::Later(answers) = self.world.broker.subscribe(held.connection(), None, &[], &[(asked, None)])
+        {
+            answers.await;
+        }
+    }
+
+    fn publish(
+        &self,
+        from: &HeldClaim,
+        topic: &str,
+        qos: QoS,
+        id: u16,
+    ) -> impl Future<Output = PublishVerdict> + Unpin + use<> {
+        let receipt = Receipt { packet_id: NonZeroU16::new(id).unwrap(), exactly_once: qos == QoS::ExactlyOnce };
+        Box::pin(self.world.broker.publish(from.connection(), &message_at(topic, qos), Some(receipt)).verdict())
+    }
+}
+
+#[tokio::test]
+async fn a_publisher_is_acknowledged_after_the_commit_and_the_subscriber_gets_one_copy() {
+    let node = Node::new(Some(Epoch(1)));
+    let held = node.connect().await;
+    node.subscribe(&held, QoS::AtLeastOnce).await;
+    node.log.held.send_replace(true);
+    let mut verdict = node.publish(&held, "t", QoS::AtLeastOnce, 1);
+    arrived(held.connection(), 1).await;
+    assert!(poll(&mut verdict).is_pending());
+    node.log.held.send_replace(false);
+    assert_eq!(verdict.await, ACCEPTED);
+    assert!(topics(held.connection()).is_empty());
+}
+
+#[tokio::test]
+async fn other_nodes_send_only_what_does_not_come_through_the_inbox() {
+    let node = Node::new(Some(Epoch(1)));
+    let held = node.connect().await;
+    node.subscribe(&held, QoS::AtMostOnce).await;
+    node.subscribe(&held, QoS::AtLeastOnce).await;
+    held.release(DisconnectReason::Normal);
+    assert_eq!(node.board.told(), ["+#", "+# at QoS 0", "-#", "-# at QoS 0"]);
+}
+
+#[tokio::test]
+async fn qos_2_messages_that_wait_for_another_node_are_noted_in_order_before_the_next_connection() {
+    let node = Node::new(Some(Epoch(1)));
+    let held = node.connect().await;
+    node.subscribe(&held, QoS::ExactlyOnce).await;
+    let (answer, awaited) = oneshot::channel();
+    *node.world.peers.answer.lock().unwrap() = Some(awaited);
+    drop((node.publish(&held, "1", QoS::ExactlyOnce, 1), node.publish(&held, "2", QoS::ExactlyOnce, 2)));
+    held.release(DisconnectReason::ConnectionLost);
+    let mut next = Box::pin(node.connect());
+    assert!(poll(&mut next).is_pending());
+    assert_eq!(node.log.counts().messages, 0);
+    answer.send(true).unwrap();
+    assert_eq!(topics(next.await.connection()), ["1", "2"]);
+}
+
+#[tokio::test]
+async fn a_connect_that_is_given_up_leaves_the_session_away() {
+    let node = Node::new(Some(Epoch(1)));
+    node.log.held.send_replace(true);
+    assert!(poll(&mut Box::pin(node.connect())).is_pending());
+    assert_eq!(node.log.counts().sessions_away, 0);
+    node.log.held.send_replace(false);
+    node.log.until(|counts| counts.sessions_away == 1).await;
+}
+
+#[tokio::test]
+async fn a_session_in_memory_brings_its_messages_and_identifiers_into_its_inbox() {
+    let node = Node::new(None);
+    let held = node.connect().await;
+    node.subscribe(&held, QoS::AtLeastOnce).await;
+    node.publish(&held, "sent", QoS::AtLeastOnce, 1).await;
+    let sent = publishes(held.connection()).remove(0);
+    node.publish(&held, "queued", QoS::AtLeastOnce, 2).await;
+    *node.world.store.session.lock().unwrap() = Some(Epoch(0));
+    let next = node.connect().await;
+    assert!(next.session_present());
+    let [again, queued] = &publishes(next.connection())[..] else { panic!("two messages wait") };
+    assert_eq!((again.packet_id, again.dup, queued.dup), (sent.packet_id, true, false));
+    node.publish(&next, "new", QoS::AtLeastOnce, 3).await;
+    assert_eq!(node.log.counts().messages, 3);
+}

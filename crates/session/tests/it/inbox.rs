@@ -1,0 +1,88 @@
+//! A connection to a replicated inbox: identifiers from its numbers, and packets that wait for a commit.
+
+use crate::steps::{Machine, at, delivery, id, open, packet, terms};
+use rollcall_session::{Delivery, InboxStart, Outgoing, Packet, Report, ReportDue, Session};
+use rollcall_types::{Protocol, QoS};
+
+/// Four numbers may be sent beyond a report, and the client's message 9 awaits its PUBREL.
+fn attached(first: u64, sent: u64, items: Vec<(u64, Option<Delivery>)>) -> Machine {
+    let mut machine = open(Protocol::V5);
+    machine.session = Session::with_inbox(InboxStart { first, sent, unreported_max: 4, accepted: vec![id(9)] }, 60);
+    machine.session.attach(terms(10));
+    let next = items.last().map_or(first, |(number, _)| number + 1);
+    machine.session.take_from_inbox(items, next);
+    machine
+}
+
+fn item(number: u64, qos: QoS) -> (u64, Option<Delivery>) {
+    (number, Some(delivery("t", qos)))
+}
+
+fn sent(machine: &mut Machine) -> Vec<String> {
+    let name = |outgoing| match outgoing {
+        Outgoing::Publish(one) => format!("{}{}", one.packet_id.unwrap(), if one.dup { " again" } else { "" }),
+        Outgoing::PubRel(id, _) => format!("PUBREL {id}"),
+        Outgoing::PubComp(id, _) => format!("PUBCOMP {id}"),
+        other => panic!("{other:?}"),
+    };
+    std::iter::from_fn(|| machine.session.next_outgoing(at(5))).map(name).collect()
+}
+
+/// Commits a report that must be due at once, before which nothing leaves.
+fn commit(machine: &mut Machine) -> Report {
+    assert!(sent(machine).is_empty());
+    assert_eq!(machine.session.inbox().unwrap().report_due(), ReportDue::Now);
+    let report = machine.session.take_report().unwrap();
+    assert!(sent(machine).is_empty());
+    machine.session.report_committed(&report);
+    report
+}
+
+#[test]
+fn what_an_earlier_connection_left_comes_in_order_under_the_same_identifiers() {
+    let items = vec![item(65_533, QoS::AtLeastOnce), (65_534, None), item(65_536, QoS::ExactlyOnce)];
+    assert_eq!(sent(&mut attached(65_533, 65_535, items)), ["65534 again", "PUBREL 65535", "2"]);
+}
+
+#[test]
+fn pubrel_and_pubcomp_wait_for_the_commit_however_often_the_client_asks() {
+    let mut machine = attached(0, 0, vec![item(0, QoS::ExactlyOnce)]);
+    assert_eq!(sent(&mut machine), ["1"]);
+    for _ in 0..2 {
+        assert_eq!(packet(&mut machine, Packet::PubRec { packet_id: id(1), refused: false }), []);
+        assert_eq!(packet(&mut machine, Packet::PubRel(id(9))), []);
+    }
+    assert_eq!(commit(&mut machine), Report { received: vec![0], released: vec![id(9)], ..Report::default() });
+    assert_eq!(sent(&mut machine), ["PUBREL 1", "PUBCOMP 9"]);
+}
+
+#[test]
+fn a_pubrec_for_a_message_that_is_not_read_again_yet_gets_no_pubrel() {
+    assert_eq!(packet(&mut attached(0, 1, Vec::new()), Packet::PubRec { packet_id: id(1), refused: false }), []);
+}
+
+#[test]
+fn no_more_is_sent_beyond_the_last_report_than_a_successor_would_repeat() {
+    let mut machine = attached(0, 0, [0, 1, 2, 3, 4, 5].map(|number| item(number, QoS::AtLeastOnce)).into());
+    assert_eq!(sent(&mut machine), ["1", "2", "3", "4"]);
+    packet(&mut machine, Packet::PubAck(id(3)));
+    packet(&mut machine, Packet::PubAck(id(1)));
+    assert_eq!(commit(&mut machine), Report { below: 1, finished: vec![2], ..Report::default() });
+    assert_eq!(sent(&mut machine), ["5"]);
+}
+
+#[test]
+fn a_wide_hole_in_the_numbers_is_reported_and_passed() {
+    let mut machine = attached(0, 0, vec![item(100, QoS::AtLeastOnce)]);
+    assert_eq!(commit(&mut machine).below, 100);
+    assert_eq!(sent(&mut machine), ["101"]);
+}
+
+#[test]
+fn an_expired_message_is_sent_only_where_its_qos_2_handshake_may_have_begun() {
+    let expired = |number, qos| (number, Some(Delivery { expires_at: Some(at(1)), ..delivery("t", qos) }));
+    let items = vec![expired(0, QoS::AtLeastOnce), expired(1, QoS::ExactlyOnce), expired(2, QoS::ExactlyOnce)];
+    let mut machine = attached(0, 2, items);
+    assert_eq!(sent(&mut machine), ["2 again"]);
+    assert_eq!(machine.session.take_report(), Some(Report { below: 1, finished: vec![2], ..Report::default() }));
+}
