@@ -151,10 +151,14 @@ impl LeaseManager {
             reception => reception,
         };
         let unheard = match LeaseTerms::new(applied.state.granted_lease_ms()) {
-            Ok(terms) => leading.table.unheard(now, terms, &groups.living().signs()),
+            Ok(terms) => leading.table.unheard(now, terms, &applied.state, &groups.living().signs()),
             Err(_) => Vec::new(),
         };
+        let retired = applied.state.fences().filter(|(node, _)| applied.state.members().contains_key(node));
         let base_reply = HeartbeatReply {
+            retired_members: retired
+                .map(|(node, incarnation)| silent_node(Owner { node, incarnation }, 0, 0))
+                .collect(),
             lease_ms: applied.state.granted_lease_ms(),
             unheard: unheard.into_iter().map(|(owner, ms)| silent_node(owner, 0, ms)).collect(),
             ..HeartbeatReply::default()

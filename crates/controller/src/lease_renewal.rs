@@ -204,6 +204,9 @@ async fn ask_leader(
             let owner = Owner { node: NodeId(said.node), incarnation: Incarnation(said.incarnation) };
             (owner, said.silent_ms)
         });
+        groups.living().record_retired(
+            reply.retired_members.iter().map(|said| (NodeId(said.node), Incarnation(said.incarnation))),
+        );
         groups.living().record_report(unheard, terms);
     } else if matches!(reply.answer, Some(heartbeat_reply::Answer::Acknowledged(_))) {
         groups.living().unknown();
@@ -217,6 +220,9 @@ fn of_earlier_leader(groups: &Groups, configured: LeaseTerms) -> LeaseTerms {
     if founded.lease_ms() < configured.lease_ms() { founded } else { configured }
 }
 
+/// Shortest time between two questions to the leader while queries wait for a sign of life.
+const DOUBT_PAUSE: Duration = Duration::from_millis(25);
+
 /// Asks the leader now and then who is alive, while nothing else does: a node that serves nobody answers questions, too. Runs
 /// until stopped.
 pub async fn stay_informed(groups: &Groups, leases: &LeaseManager, configured: LeaseTerms, stop: &CancellationToken) {
@@ -224,8 +230,11 @@ pub async fn stay_informed(groups: &Groups, leases: &LeaseManager, configured: L
         let terms = {
             let applied = groups.cluster().replica().read();
             let terms = LeaseTerms::new(applied.state.granted_lease_ms()).unwrap_or(configured);
-            if !applied.state.liveness().is_unused() {
+            // A replica that has applied nothing yet cannot say that leaders send no reports.
+            if !applied.state.liveness().is_unused() || applied.state.facts().is_none() {
                 groups.living().begin(terms);
+            } else if groups.living().signs().awaits_first() {
+                groups.living().unknown();
             }
             terms
         };
@@ -234,8 +243,11 @@ pub async fn stay_informed(groups: &Groups, leases: &LeaseManager, configured: L
             biased;
             () = stop.cancelled() => return,
             () = tokio::time::sleep(every) => {}
+            () = async { groups.living().until_doubted().await; tokio::time::sleep(DOUBT_PAUSE).await } => {}
         }
-        if groups.living().report_age_ms().is_none_or(|ago| ago < terms.silent_after_ms()) {
+        if !groups.living().doubts_any()
+            && groups.living().report_age_ms().is_none_or(|ago| ago < terms.silent_after_ms())
+        {
             continue;
         }
         // Of no incarnation: nothing is renewed by it.

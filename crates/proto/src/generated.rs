@@ -292,6 +292,9 @@ pub struct HeartbeatReply {
     /// Of whom the leader has not heard for a while. With any answer of a leader that says its lease.
     #[prost(message, repeated, tag = "9")]
     pub unheard: ::prost::alloc::vec::Vec<SilentNode>,
+    /// With the same answers: each member's last incarnation that is over.
+    #[prost(message, repeated, tag = "10")]
+    pub retired_members: ::prost::alloc::vec::Vec<SilentNode>,
     #[prost(oneof = "heartbeat_reply::Answer", tags = "1, 2, 3")]
     pub answer: ::core::option::Option<heartbeat_reply::Answer>,
 }

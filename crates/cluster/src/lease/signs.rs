@@ -14,6 +14,8 @@ pub const UNHEARD_MS_MAX: u64 = 1_000;
 pub struct SignsOfLife {
     /// `None` while the leader is of a release that sends no reports.
     reported_at: Option<BootTime>,
+    /// No report has come since the start. All nodes may have been down for any time.
+    awaits_first: bool,
     unheard: BTreeMap<NodeId, (Incarnation, BootTime)>,
 }
 
@@ -27,12 +29,24 @@ impl SignsOfLife {
             (node, (incarnation, known.map_or(since, |(_, known)| since.min(*known))))
         };
         self.unheard = unheard.into_iter().map(since).collect();
-        self.reported_at = Some(now);
+        (self.reported_at, self.awaits_first) = (Some(now), false);
     }
 
     /// Expects reports from now on; none was received yet.
     pub fn begin(&mut self, now: BootTime) {
+        self.awaits_first |= self.reported_at.is_none();
         self.reported_at.get_or_insert(now);
+    }
+
+    /// Reports are expected, and none has come.
+    #[must_use]
+    pub fn awaits_first(&self) -> bool {
+        self.awaits_first
+    }
+
+    /// The last sign of life of an incarnation that a report gave; `None` without any report.
+    pub(crate) fn last_of(&self, owner: Owner) -> Option<BootTime> {
+        self.unheard_since(owner).or(self.reported_at).filter(|_| !self.awaits_first)
     }
 
     /// The leader sends no reports.
@@ -55,6 +69,9 @@ impl SignsOfLife {
     /// From when on nobody may be reported as online at the node without other proof, under leases of these terms.
     #[must_use]
     pub fn doubted_from(&self, node: NodeId, terms: LeaseTerms) -> Option<BootTime> {
+        if self.awaits_first {
+            return Some(BootTime(0));
+        }
         let reported_at = self.reported_at?;
         let heard_at = self.unheard.get(&node).map_or(reported_at, |(_, since)| reported_at.min(*since));
         Some(heard_at.plus_ms(terms.lease_ms() + UNHEARD_MS_MAX))
@@ -63,6 +80,9 @@ impl SignsOfLife {
     /// The first moment at which any node is doubted.
     #[must_use]
     pub fn any_doubted_from(&self, terms: LeaseTerms) -> Option<BootTime> {
+        if self.awaits_first {
+            return Some(BootTime(0));
+        }
         let reported_at = self.reported_at?;
         let heard_at =
             self.unheard.values().map(|(_, since)| *since).min().map_or(reported_at, |since| since.min(reported_at));

@@ -212,14 +212,23 @@ impl LeaseTable {
     }
 
     /// Of whom this leader has not heard for a while, and for how long, in milliseconds. Reports from before it led count
-    /// until the node is heard again.
+    /// until the node is heard again. Without any, as after a restart of all nodes, the silence may be of any length.
     #[must_use]
-    pub fn unheard(&self, now: BootTime, terms: LeaseTerms, signs: &SignsOfLife) -> Vec<(Owner, u32)> {
-        let heard = self.leading.iter().flat_map(|leading| &leading.heard);
-        let silent = heard.filter_map(|(node, known)| {
-            let owner = Owner { node: *node, incarnation: known.incarnation };
-            let reported = signs.unheard_since(owner).filter(|_| !known.beats);
-            let silent_ms = now.since(reported.map_or(known.at, |reported| reported.min(known.at)));
+    pub fn unheard(
+        &self,
+        now: BootTime,
+        terms: LeaseTerms,
+        state: &ClusterState,
+        signs: &SignsOfLife,
+    ) -> Vec<(Owner, u32)> {
+        let silent = state.alive_incarnations().filter_map(|(node, incarnation)| {
+            let owner = Owner { node, incarnation };
+            let known = self.leading.as_ref()?.heard.get(&node).filter(|known| known.incarnation >= incarnation);
+            let heard_at = match known {
+                Some(known) if known.beats => Some(known.at),
+                _ => signs.last_of(owner).map(|reported| known.map_or(reported, |known| known.at.min(reported))),
+            };
+            let silent_ms = heard_at.map_or(u64::MAX, |at| now.since(at));
             (silent_ms >= terms.silent_after_ms()).then(|| (owner, u32::try_from(silent_ms).unwrap_or(u32::MAX)))
         });
         silent.collect()

@@ -2,20 +2,33 @@
 //! rule is `cluster::SignsOfLife`; the moment up to which all are sure stands in an atomic, since every answer asks.
 
 use crate::clock::boot_time;
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rollcall_cluster::{LeaseTerms, SignsOfLife};
-use rollcall_types::{NodeId, Owner};
+use rollcall_contracts::mutants::Mutant;
+use rollcall_presence::PartitionState;
+use rollcall_types::{Incarnation, NodeId, Owner};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::Notify;
 
 /// See the module.
 pub struct Living {
     known: Mutex<(SignsOfLife, Option<LeaseTerms>)>,
     sure_until: AtomicU64,
+    /// Of each node, the last incarnation that is over.
+    retired: ArcSwap<BTreeMap<NodeId, Incarnation>>,
+    doubted: Notify,
 }
 
 impl Default for Living {
     fn default() -> Self {
-        Living { known: Mutex::default(), sure_until: AtomicU64::new(u64::MAX) }
+        Living {
+            known: Mutex::default(),
+            sure_until: AtomicU64::new(u64::MAX),
+            retired: ArcSwap::default(),
+            doubted: Notify::new(),
+        }
     }
 }
 
@@ -23,6 +36,28 @@ impl Living {
     /// Records the leader's report of silent nodes, and the lease terms in force.
     pub fn record_report(&self, unheard: impl IntoIterator<Item = (Owner, u32)>, terms: LeaseTerms) {
         self.change(Some(terms), |signs| signs.record_report(boot_time(), unheard));
+    }
+
+    /// Records which incarnations the leader reports as over. Call it before [`Self::record_report`], which names them no more.
+    pub fn record_retired(&self, reported: impl Iterator<Item = (NodeId, Incarnation)> + Clone) {
+        self.retired.rcu(|known| {
+            let latest = |(node, up_to): (NodeId, Incarnation)| {
+                (node, known.get(&node).map_or(up_to, |known| up_to.max(*known)))
+            };
+            let mut all = BTreeMap::clone(known);
+            all.extend(reported.clone().map(latest));
+            all
+        });
+    }
+
+    /// Whether some node has given no sign of life for too long.
+    pub fn doubts_any(&self) -> bool {
+        boot_time().0 >= self.sure_until.load(Ordering::Acquire)
+    }
+
+    /// Returns when a query has met such a node.
+    pub async fn until_doubted(&self) {
+        self.doubted.notified().await;
     }
 
     /// Expects reports from leaders from now on.
@@ -64,9 +99,17 @@ impl Living {
         Some(known.0.unheard_since(owner).map_or(lately, |since| now.since(since)))
     }
 
-    /// Whether clients of this node may not be called online: it may be dead, and its end is not in the log.
-    pub(crate) fn doubts(&self, node: NodeId) -> bool {
-        if boot_time().0 < self.sure_until.load(Ordering::Acquire) {
+    /// Whether clients of this node may not be called online: it may be dead, and its end is not in their partition's log.
+    pub(crate) fn doubts_in(&self, node: NodeId, partition: &PartitionState) -> bool {
+        if self.doubts(node) {
+            self.doubted.notify_one();
+            return true;
+        }
+        self.retired.load().get(&node).copied() > partition.fenced_up_to(node) && !Mutant::FencesForgotten.is_on()
+    }
+
+    fn doubts(&self, node: NodeId) -> bool {
+        if !self.doubts_any() {
             return false;
         }
         let known = self.known.lock();
@@ -80,7 +123,19 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use rollcall_types::Incarnation;
+
+    #[test]
+    fn nobody_is_called_online_before_the_first_report_or_before_the_fence_of_a_retired_node() {
+        let (living, terms) = (Living::default(), LeaseTerms::new(5000).unwrap());
+        let partition =
+            crate::replica::partition::Partition::new(rollcall_types::PartitionId(0), crate::config::FEED_AT_FIRST)
+                .presence;
+        living.begin(terms);
+        assert!(living.doubts_in(NodeId(1), &partition));
+        living.record_retired([(NodeId(2), Incarnation(1))].into_iter());
+        living.record_report([], terms);
+        assert!(!living.doubts_in(NodeId(1), &partition) && living.doubts_in(NodeId(2), &partition));
+    }
 
     #[test]
     fn clients_of_a_silent_node_are_doubted_a_lease_and_a_second_after_it_was_heard() {

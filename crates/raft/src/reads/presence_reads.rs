@@ -80,6 +80,9 @@ pub(crate) struct SeenStatus {
     pub(crate) node: Option<NodeId>,
 }
 
+/// Pause before a partition is looked at again.
+const DOUBT_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
+
 /// Asks one partition.
 #[derive(Clone)]
 pub(crate) struct PresenceReads {
@@ -91,8 +94,14 @@ impl PresenceReads {
     /// One answer, within the status deadline.
     pub(crate) async fn ask(&self, partition: PartitionId, look: Look) -> Result<Seen, StatusError> {
         let until = Instant::now() + self.groups.config().status_deadline;
-        if self.groups.answering_replica_of(partition).is_some() {
-            return self.look_here(partition, &look).await;
+        while self.groups.answering_replica_of(partition).is_some() {
+            match tokio::time::timeout_at(until, self.look_here(partition, &look)).await {
+                // A doubt about an owner may be over in a moment.
+                Ok(Err(StatusError::NoQuorum)) if Instant::now() + DOUBT_PAUSE < until => {
+                    tokio::time::sleep(DOUBT_PAUSE).await
+                }
+                seen => return seen.unwrap_or(Err(StatusError::NoQuorum)),
+            }
         }
         let group = GroupId::partition(partition);
         let request = Bytes::from(payload::encode(&look).map_err(|_| StatusError::NotReady)?);
@@ -140,15 +149,16 @@ impl PresenceReads {
                 return Err(StatusError::NoQuorum);
             }
             let seen = early.filter(|seen| seen.index == applied.index()).unwrap_or_else(|| seen_in(&applied, look));
+            if seen.what.nodes().any(|node| self.groups.living().doubts_in(node, &applied.state.presence)) {
+                return Err(StatusError::NoQuorum);
+            }
             let displaced = self.displaced(partition, &applied.state.presence, look, &seen.what);
             (seen, displaced)
         };
         if !displaced.is_empty() && !displaced::have_ended(&self.groups, partition, &displaced).await {
             return Err(StatusError::NoQuorum);
         }
-        if seen.what.nodes().any(|node| self.groups.living().doubts(node)) {
-            return Err(StatusError::NoQuorum);
-        }
+
         Ok(seen)
     }
 

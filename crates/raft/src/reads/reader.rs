@@ -273,7 +273,7 @@ impl Inner {
         let (mut doubted, mut displaced) = (Vec::new(), Vec::new());
         for question in questions {
             let status = applied.state.presence.status(question.client_id.as_str());
-            if status.node.is_some_and(|node| self.groups.living().doubts(node)) {
+            if status.node.is_some_and(|node| self.groups.living().doubts_in(node, &applied.state.presence)) {
                 doubted.push(question);
                 continue;
             }

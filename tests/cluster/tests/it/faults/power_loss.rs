@@ -2,9 +2,24 @@
 
 use crate::common::{ALL, has_disks};
 use crate::messages::retained::{retain, retained};
-use rollcall_test_cluster::{Cluster, Options};
+use rollcall_test_cluster::{Cluster, Options, deadline::until};
 
 const CYCLES: usize = 4;
+
+/// Nobody knows how long all were down. The third node stays away, so that nothing but time ends its claims.
+#[test]
+fn after_a_restart_of_all_nodes_no_client_from_before_is_called_online() {
+    let mut cluster = Cluster::start(Options::default());
+    let _held = cluster.connect(2, "before");
+    cluster.nodes.iter_mut().for_each(|node| {
+        node.kill();
+    });
+    cluster.nodes[..2].iter_mut().for_each(|node| node.start());
+    for place in 0..2 {
+        let first = until("an answer", 4 * cluster.offline_within(), || cluster.ask(place, "before"));
+        assert!(!first.online, "at n{}", place + 1);
+    }
+}
 
 /// What was acknowledged is there after the power comes back, whatever `kill -9` would have left.
 #[test]
