@@ -65,6 +65,7 @@ impl InboxState {
                     .map(|(filter, users)| self.filter_use(filter, users, *members));
                 Answer::Filters(page(rows, *most, filter_bytes))
             }
+            Query::Pressure(topic) => Answer::Pressure(self.pressure(topic, now)),
             Query::Bookmark(partition) => Answer::Bookmark(self.bookmark(*partition)),
         }
     }

@@ -126,6 +126,8 @@ pub enum Query {
     },
     /// How far a partition's feed is taken.
     Bookmark(PartitionId),
+    /// How hard the subscribers of a topic are pressed.
+    Pressure(String),
 }
 
 /// The answer to a [`Query`].
@@ -137,6 +139,8 @@ pub enum Answer {
     Filters(Vec<FilterUse>),
     /// `None` before the first take.
     Bookmark(Option<FeedPosition>),
+    /// As in [`crate::Queued`].
+    Pressure(u32),
 }
 
 /// A session as operators see it.

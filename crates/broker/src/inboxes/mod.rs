@@ -6,6 +6,7 @@
 pub(crate) mod attach;
 pub(crate) mod import;
 pub(crate) mod link;
+mod pressure;
 pub(crate) mod read;
 pub(crate) mod subscribe;
 pub(crate) mod upkeep;
@@ -25,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use crate::Broker;
 use crate::client_session::ClientSession;
 use link::GroupLink;
+use pressure::PressureProbe;
 
 /// The inbox groups, and who of this node is attached to them.
 pub(crate) struct Inboxes {
@@ -39,12 +41,18 @@ struct Readers {
     link: Arc<GroupLink>,
     sessions: Mutex<BTreeMap<Attachment, Arc<ClientSession>>>,
     one_came: Notify,
+    probe: PressureProbe,
 }
 
 impl Inboxes {
     pub(crate) fn new(log: Option<Arc<dyn InboxLog>>) -> Self {
         let links = log.iter().flat_map(|log| log.groups().into_iter().map(|id| GroupLink::new(id, log.clone())));
-        let readers = |link| Readers { link: Arc::new(link), sessions: Mutex::default(), one_came: Notify::new() };
+        let readers = |link| Readers {
+            link: Arc::new(link),
+            sessions: Mutex::default(),
+            one_came: Notify::new(),
+            probe: PressureProbe::default(),
+        };
         let groups = links.map(|link| (link.id, Arc::new(readers(link)))).collect();
         Inboxes { log, groups, detaching: Arc::default() }
     }

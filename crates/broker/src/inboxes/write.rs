@@ -91,15 +91,24 @@ impl Broker {
         let publish = (!others.is_empty()).then(|| {
             let own = others.iter().position(|(group, _)| *group == link.group.id);
             let to = own.map(|own| others.remove(own).1).unwrap_or_default();
-            Publish { message, publisher: Some((from.client_id.clone(), from.epoch)), id, to }
+            Publish { message: message.clone(), publisher: Some((from.client_id.clone(), from.epoch)), id, to }
         });
+        let now = self.lease.now();
+        let others_here = others.iter().filter_map(|(group, _)| self.inboxes.groups.get(group));
+        let probed: Vec<_> =
+            others_here.filter(|other| other.probe.is_due(message.payload.len(), now)).cloned().collect();
         let accept = Operation::Accept { attachment: link.attachment, packet_id, publish, others };
         let proposed = self.propose_in_turn(link, accept, direct);
         let (broker, began) = (self.clone(), Instant::now());
         let all = Box::pin(async move {
             let outcome = proposed.await;
             if let Some(Outcome::Queued(queued)) = &outcome {
-                broker.ease_inboxes(began, queued.pressure).await;
+                let mut pressure = queued.pressure;
+                for other in probed {
+                    let asked = other.probe.ask(&*other.link.log, other.link.id, &message.topic, began, now);
+                    pressure = pressure.max(Box::pin(asked).await);
+                }
+                broker.ease_inboxes(began, pressure).await;
                 return true;
             }
             // A refusal would free an identifier that may be noted.
