@@ -380,6 +380,12 @@ fn streams_of_version_1_are_as_ever() {
 }
 
 #[test]
+fn a_route_for_qos_0_only_adds_one_field() {
+    let route = Route { filter: "a".to_owned(), count: 0, away: false, qos_0_only: 3 };
+    assert_eq!(route.encode_to_vec(), b"\x0a\x01a\x20\x03");
+}
+
+#[test]
 fn routes_of_version_1_are_as_ever() {
     let item = |item| StreamItem { item: Some(item) };
     let route = |filter: &str, count| Route { filter: filter.to_owned(), count, away: false, qos_0_only: 0 };

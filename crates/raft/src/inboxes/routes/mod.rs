@@ -9,6 +9,8 @@ mod known;
 mod progress;
 mod source;
 mod update;
+#[cfg(test)]
+mod update_test;
 
 use crate::{groups::Groups, reads::read_point::ReadPoints};
 use bytes::Bytes;

@@ -22,15 +22,15 @@ const CHANGE_WAIT: Duration = Duration::from_secs(2);
 /// What a call may take beyond its wait.
 const REPLY_WITHIN: Duration = Duration::from_secs(1);
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Request {
     pub(super) cursor: Cursor,
     /// An empty update will do, once this entry is applied.
     pub(super) until: Option<LogIndex>,
 }
 
-#[derive(Serialize, Deserialize)]
-enum Reply {
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Reply {
     Update(Update),
     /// With the leader, if it is known.
     Elsewhere(Option<NodeId>),

@@ -23,14 +23,14 @@ pub(super) struct Cursor {
     pub(super) loading: Option<String>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Update {
     pub(super) changes: RouteChanges,
     page: Option<Page>,
 }
 
 /// The next routes behind a filter, in order. An empty page is the last.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Page {
     after: String,
     routes: Vec<Route>,

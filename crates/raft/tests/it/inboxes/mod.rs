@@ -2,6 +2,7 @@
 
 mod reads;
 mod relay;
+mod routes;
 mod writes;
 
 use crate::cluster::{Cluster, TestNode, WITHIN, eventually, id};

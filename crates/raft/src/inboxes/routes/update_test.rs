@@ -1,0 +1,138 @@
+//! A follower against a real state, and the bytes between them.
+
+#![allow(clippy::unwrap_used)]
+
+use super::{
+    source::{Reply, Request},
+    update::{Cursor, Followed, Update},
+};
+use crate::payload::INBOX_FORMAT_VERSION;
+use rollcall_inbox::{
+    Attach, Attachment, Batch, Command, InboxLimits, InboxState, Operation, Outcome, Step, StepOutcome, Subscription,
+};
+use rollcall_test_stored_bytes::{decode, encode, hold_in};
+use rollcall_types::{ClientId, ClusterTime, Epoch, Incarnation, LogIndex, NodeId, OperationNumber, Owner, QoS};
+use std::collections::BTreeSet;
+
+/// A group with one session, and a node that follows it.
+#[derive(Default)]
+struct Pair {
+    state: InboxState,
+    index: u64,
+    attachment: Attachment,
+    followed: Followed,
+    table: BTreeSet<String>,
+    removed: BTreeSet<String>,
+}
+
+impl Pair {
+    fn new() -> Pair {
+        let state = InboxState::new(InboxLimits { messages: 10, bytes: 1 << 30, group_bytes: 1 << 30 });
+        let mut pair = Pair { state, ..Pair::default() };
+        let attach = Attach {
+            client_id: ClientId::new("car").unwrap(),
+            epoch: Epoch(1),
+            session: Epoch(1),
+            username: "user".into(),
+            identity: Vec::new(),
+            expiry_s: 60,
+            imports: false,
+        };
+        let Outcome::Attached(attached) = pair.apply(Operation::Attach(Box::new(attach))) else { panic!("refused") };
+        Pair { attachment: attached.attachment, ..pair }
+    }
+
+    fn apply(&mut self, operation: Operation) -> Outcome {
+        self.index += 1;
+        let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
+        let batch = Batch { owner, number: OperationNumber(self.index), operations: vec![operation] };
+        let command = Command { now: ClusterTime(1), steps: vec![Step::Batch(batch)] };
+        match self.state.apply(LogIndex(self.index), &command).remove(0) {
+            StepOutcome::Batch(mut outcomes) => outcomes.remove(0),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn subscribe(&mut self, filters: impl IntoIterator<Item = impl Into<String>>) {
+        let subscriptions = filters.into_iter().map(|filter| Subscription {
+            filter: filter.into(),
+            qos: QoS::AtLeastOnce,
+            no_local: false,
+            retain_as_published: false,
+            subscription_id: None,
+            retained: None,
+        });
+        self.apply(Operation::Subscribe(self.attachment, subscriptions.collect()));
+    }
+
+    fn unsubscribe(&mut self, filters: &[&str]) {
+        self.apply(Operation::Unsubscribe(self.attachment, filters.iter().map(ToString::to_string).collect()));
+    }
+
+    /// False when there was nothing to follow.
+    fn step(&mut self) -> bool {
+        let update = Update::read(&self.state, LogIndex(self.index), &self.followed.cursor);
+        assert!(encode(&update).len() < 3 << 20);
+        let has_news = !update.is_empty();
+        for route in self.followed.apply(update) {
+            if route.count == 0 {
+                self.table.remove(&route.filter);
+                self.removed.insert(route.filter);
+            } else {
+                self.table.insert(route.filter);
+            }
+        }
+        has_news
+    }
+
+    fn catch_up(&mut self) {
+        assert!((0..100).any(|_| !self.step()));
+        assert_eq!(self.followed.cursor, Cursor { index: LogIndex(self.index), loading: None });
+        assert!(self.table.iter().eq(self.state.routes("", 10_000).iter().map(|route| &route.filter)));
+    }
+}
+
+#[test]
+fn a_reload_removes_only_routes_that_are_gone_and_misses_no_change_between_its_pages() {
+    let mut pair = Pair::new();
+    pair.subscribe((0..3000).map(|number| format!("{number:04}")));
+    pair.catch_up();
+    pair.unsubscribe(&["0000", "1025", "2999"]);
+    // A snapshot has no changes.
+    pair.state = decode(&encode(&pair.state));
+    pair.step();
+    assert_eq!(pair.followed.cursor.loading.as_deref(), Some("1024"));
+    pair.unsubscribe(&["0001", "2500"]);
+    pair.subscribe(["0001/new", "2500/new"]);
+    pair.catch_up();
+    assert_eq!(Vec::from_iter(pair.removed), ["0000", "0001", "1025", "2500", "2999"]);
+}
+
+#[test]
+fn an_entry_with_more_changes_than_fit_in_a_reply_comes_in_pages() {
+    let mut pair = Pair::new();
+    pair.subscribe((0..60).map(|number| format!("{number:060000}")));
+    pair.catch_up();
+    assert_eq!(pair.table.len(), 60);
+}
+
+#[test]
+fn the_cursor_passes_entries_of_raft_itself() {
+    let mut pair = Pair::new();
+    pair.subscribe(["a"]);
+    pair.index += 2;
+    pair.catch_up();
+    assert!(!pair.step());
+}
+
+#[test]
+fn requests_and_replies_are_read_and_written_as_ever() {
+    let mut pair = Pair::new();
+    pair.subscribe(["a/+"]);
+    let cursor = Cursor { index: LogIndex(1), loading: Some("a".to_owned()) };
+    let update = Reply::Update(Update::read(&pair.state, LogIndex(2), &cursor));
+    let replies = [("changes and a page", update), ("elsewhere", Reply::Elsewhere(Some(NodeId(300))))];
+    hold_in(INBOX_FORMAT_VERSION, "inbox-routes-reply", &replies);
+    let request = Request { cursor, until: Some(LogIndex(70_000)) };
+    hold_in(INBOX_FORMAT_VERSION, "inbox-routes-request", &[("while loading", request)]);
+}
