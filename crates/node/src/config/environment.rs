@@ -22,7 +22,7 @@ const ADMIN_FIREWALLED: &str = "ROLLCALL_ADMIN_FIREWALLED";
 /// The same of the data volume's size, as Kubernetes writes it. A claim's size cannot change in an upgrade, so
 /// `limits.inbox_bytes` follows it.
 const VOLUME_SIZE: &str = "ROLLCALL_VOLUME_SIZE";
-/// The journal may take twice the limit, and snapshots and the other groups need room, too.
+/// The journal may take three times the limit, and snapshots and the other groups need room, too.
 const VOLUME_PER_INBOX_BYTE: u64 = 4;
 /// Most entries that variables may make in one list of tables.
 const LIST_ENTRIES_MAX: usize = 1_000;
