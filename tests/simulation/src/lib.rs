@@ -18,7 +18,7 @@ mod world;
 pub use cluster::{
     campaign::{Summary, campaign},
     plan::{Fault, Plan},
-    run::{Outcome, rolling_restart, run},
+    run::{Outcome, rolling_restart, run, scale_in, upgrade},
 };
 pub use judge::facts::Figures;
 pub use raft::{check, history};

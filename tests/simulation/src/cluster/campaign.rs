@@ -74,11 +74,11 @@ impl Summary {
     /// A few lines about all of it.
     #[must_use]
     pub fn report(&self) -> String {
-        let Figures { answers, connections, takeovers, lost_with_node, wills } = self.figures;
+        let Figures { answers, connections, takeovers, lost_with_node, wills, messages } = self.figures;
         format!(
             "{} seeds in {:.1} s, {:.0} s simulated; judged: {answers} answers, \
-             {connections} connections, {takeovers} takeovers, {lost_with_node} lost with their node, {wills} wills; \
-             {} failures",
+             {connections} connections, {takeovers} takeovers, {lost_with_node} lost with their node, {wills} wills, \
+             {messages} messages; {} failures",
             self.seeds,
             self.took.as_secs_f64(),
             self.simulated.as_secs_f64(),

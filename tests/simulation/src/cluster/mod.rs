@@ -7,4 +7,5 @@ pub(crate) mod plan;
 mod program;
 pub(crate) mod run;
 mod socket;
+mod subscribers;
 mod surroundings;

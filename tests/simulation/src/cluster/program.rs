@@ -51,7 +51,7 @@ pub(super) async fn run(boot: Boot, changed_lease_ms: Option<u32>) {
             sessions: Arc::new(MemorySessions::default()),
             connections,
         },
-        Extensions::default(),
+        Extensions { inboxes: Some(replication.inboxes().clone()), ..Extensions::default() },
     );
     let member = Member::new(config, replication.clone(), broker, gate, Arc::default(), Arc::new(Surroundings));
     replication.follow_inbox_routes(Arc::new(Surroundings));

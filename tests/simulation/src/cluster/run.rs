@@ -7,15 +7,17 @@ use crate::{
         faults::Faults,
         plan::{Ms, Plan},
         program,
+        subscribers::Subscribers,
     },
     judge::{
         Judge,
         facts::{Figures, Query},
         invariants::{Verdict, Violation, will_fires_once::FIRED_WITHIN_MS},
     },
-    world::{Pending, World, chance::Chance, journal::Journal, node::Node},
+    world::{Pending, World, chance::Chance, journal::Journal, ms, node::Node},
 };
 use rollcall_broker::BrokerConfig;
+use rollcall_cluster::ClusterChange;
 use rollcall_contracts::{
     PresenceStore as _, StatusAnswer, StatusError,
     mutants::{Mutant, SIMULATED},
@@ -39,6 +41,10 @@ const DEAD_WITHIN_MS: Ms = 1000;
 const ELECTION_WITHIN_MS: Ms = 2000;
 /// Longest wait of a query during a planned stop: two tries, and less than an election.
 const HANDED_OVER_WITHIN_MS: Ms = 600;
+/// Every subscriber has connected in this time, or all replicas of a node have moved.
+const SETTLED_WITHIN_MS: Ms = 20_000;
+/// How long messages pile up before replicas move.
+const PILE_UP_MS: Ms = 6000;
 /// How often conditions and groups are looked at.
 const LOOK_MS: Ms = 25;
 /// Queries a second of each asker.
@@ -91,6 +97,18 @@ pub fn rolling_restart(plan: Plan) -> Outcome {
     run_script(plan, None, Run::rolling_restart)
 }
 
+/// Upgrades one node after the other of a cluster without inbox groups. They are founded when the last is back, and no sooner.
+#[must_use]
+pub fn upgrade(plan: Plan) -> Outcome {
+    run_script(Plan { inboxes: false, ..plan }, None, Run::upgrade)
+}
+
+/// All nodes but the last leave, one after the other, while messages wait. The first has died before.
+#[must_use]
+pub fn scale_in(plan: Plan) -> Outcome {
+    run_script(Plan { inboxes: true, ..plan }, None, Run::scale_in)
+}
+
 fn run_script(plan: Plan, mutant: Option<Mutant>, script: fn(&mut Run) -> Verdict) -> Outcome {
     SIMULATED.set(mutant);
     let (journal, changed_lease_ms) = (Journal::kept(), plan.changed_lease_ms);
@@ -98,11 +116,22 @@ fn run_script(plan: Plan, mutant: Option<Mutant>, script: fn(&mut Run) -> Verdic
     let mut world = World::running(&plan.setting(), journal.clone(), Arc::new(program));
     world.nodes.values_mut().zip(&plan.clock_rates_ppm).for_each(|(node, rate)| node.rate_ppm = *rate);
     let (devices, judge) = (Devices::new(&plan, journal.clone()), Judge::new(plan.partitions, journal));
-    let chance = Chance::new(plan.seed, &[7]);
-    let mut run = Run { plan, world, judge, devices, chance, phase: Phase::Unsettled, dead: None, asked: Vec::new() };
+    let (chance, subscribers) = (Chance::new(plan.seed, &[7]), Subscribers::new(&plan));
+    let mut run = Run {
+        plan,
+        world,
+        judge,
+        devices,
+        subscribers,
+        chance,
+        phase: Phase::Unsettled,
+        dead: None,
+        asked: Vec::new(),
+    };
     let failure = script(&mut run).err();
-    let Run { plan, world, judge, .. } = run;
-    Outcome { plan, failure, simulated_ms: world.elapsed(), figures: judge.figures(), trace: judge.trace }
+    let Run { plan, world, judge, subscribers, .. } = run;
+    let figures = Figures { messages: subscribers.acknowledged(), ..judge.figures() };
+    Outcome { plan, failure, simulated_ms: world.elapsed(), figures, trace: judge.trace }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -124,6 +153,7 @@ struct Run {
     world: World,
     judge: Judge,
     devices: Devices,
+    subscribers: Subscribers,
     chance: Chance,
     phase: Phase,
     /// The node that has died for good.
@@ -156,6 +186,7 @@ impl Run {
         self.within(reconciled_ms + AGREE_WITHIN_MS, |run| run.judge.converged())?;
         self.plan.clone().client_ids().try_for_each(|client_id| self.ask_everywhere(&client_id))?;
         self.death()?;
+        self.messages_arrive()?;
         self.within(WILL_S_MAX * 1000 + FIRED_WITHIN_MS, |run| run.judge.at_the_end(&run.world))
     }
 
@@ -177,6 +208,53 @@ impl Run {
             self.all_serve()?;
         }
         Ok(())
+    }
+
+    fn upgrade(&mut self) -> Verdict {
+        for node in 1..=self.plan.nodes {
+            self.all_serve()?;
+            self.world.node(node).seat().inspect(|seat| seat.stop.cancel());
+            self.within(SERVES_WITHIN_MS, |run| {
+                served(!run.world.runs(node), || format!("node {node} does not exit"))
+            })?;
+            self.pass(TRIES_END_MS)?;
+            let founded = self.world.nodes.values().filter_map(Node::replication).any(|r| r.groups().inboxes_founded());
+            served(!founded, || format!("inbox groups are founded without node {node}"))?;
+            self.world.node(node).upgrade();
+            self.world.start(node);
+        }
+        self.messages_pile_up()?;
+        self.messages_arrive()
+    }
+
+    fn scale_in(&mut self) -> Verdict {
+        self.messages_pile_up()?;
+        self.world.crash(1);
+        let last = self.plan.nodes;
+        for node in (1..last).map(NodeId) {
+            self.world.on(last, |at| async move {
+                at.cluster().change(&ClusterChange::Leave { node }, ms(SERVES_WITHIN_MS)).await
+            });
+            self.within(SETTLED_WITHIN_MS, |run| {
+                let cluster = run.world.replication(last).unwrap().groups().cluster();
+                served(cluster.replica().read().state.has_departed(node), || format!("node {node} does not leave"))
+            })?;
+            self.world.crash(node.0);
+        }
+        self.messages_arrive()
+    }
+
+    fn messages_pile_up(&mut self) -> Verdict {
+        self.all_serve()?;
+        self.within(SETTLED_WITHIN_MS, |run| served(run.subscribers.have_subscribed(), || "no SUBACK".to_owned()))?;
+        self.subscribers.away = true;
+        self.pass(PILE_UP_MS)
+    }
+
+    fn messages_arrive(&mut self) -> Verdict {
+        self.asked.clear();
+        (self.phase, self.subscribers.away) = (Phase::Quiet, false);
+        self.within(SETTLED_WITHIN_MS, |run| run.subscribers.have_all())
     }
 
     /// One node dies for good. Its clients are offline within the promised time, and the others serve.
@@ -203,6 +281,7 @@ impl Run {
                 self.ask(node, client_id);
             }
         }
+        self.subscribers.step(&self.world, &self.plan, self.phase != Phase::Quiet);
         self.world.tick();
         self.judge.step(&self.world)?;
         if self.world.elapsed().is_multiple_of(LOOK_MS) {

@@ -264,6 +264,8 @@ pub struct Figures {
     pub lost_with_node: u64,
     /// Wills fired.
     pub wills: u64,
+    /// Messages acknowledged for persistent sessions.
+    pub messages: u64,
 }
 
 impl Figures {
@@ -276,6 +278,7 @@ impl Figures {
             takeovers: self.takeovers + other.takeovers,
             lost_with_node: self.lost_with_node + other.lost_with_node,
             wills: self.wills + other.wills,
+            messages: self.messages + other.messages,
         }
     }
 }

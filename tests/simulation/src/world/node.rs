@@ -128,6 +128,11 @@ impl Node {
         self.at_its_time(|| drop(process));
     }
 
+    /// Its next process is willing to write every format.
+    pub(crate) fn upgrade(&mut self) {
+        self.common.config.format_version_max = u8::MAX;
+    }
+
     /// The process stands still from now on.
     pub(crate) fn stop(&mut self) {
         if self.process.is_some() {

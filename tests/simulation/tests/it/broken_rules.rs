@@ -14,7 +14,7 @@ fn is_found_by(broken: Mutant, invariants: &[&str]) {
 /// The same, in worlds that are made so that the rule matters.
 fn is_found_in(broken: Mutant, invariants: &[&str], made: impl Fn(&mut Plan)) {
     let mut runs = (0..SEEDS_MAX).map(|seed| {
-        let mut plan = Plan::new(seed);
+        let mut plan = Plan { inboxes: false, ..Plan::new(seed) };
         made(&mut plan);
         run(plan, Some(broken))
     });
@@ -153,6 +153,14 @@ fn an_entry_left_out_at_a_restore_is_found() {
 #[test]
 fn a_claim_acknowledged_before_its_commit_is_found() {
     is_found_by(Mutant::AcknowledgedBeforeCommit, &["acknowledged_claim_is_not_lost"]);
+}
+
+#[test]
+fn a_message_acknowledged_before_its_commit_is_found() {
+    is_found_in(Mutant::PublishAcknowledgedBeforeCommit, &["acknowledged_message_is_kept"], |plan| {
+        only(Fault::CutNode)(plan);
+        (plan.inboxes, plan.faults_ms) = (true, 20_000);
+    });
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A short campaign. `cargo xtask simulate` runs more.
 
-use rollcall_test_simulation::{Plan, Weather, campaign, rolling_restart, run};
+use rollcall_test_simulation::{Plan, Weather, campaign, rolling_restart, run, scale_in, upgrade};
 
 /// Seeds of the short campaign.
 const SEEDS: u64 = 24;
@@ -13,6 +13,7 @@ fn no_seed_breaks_a_promise() {
     // A campaign in which nothing happens proves nothing.
     let figures = summary.figures;
     assert!(figures.answers > 100 * SEEDS && figures.takeovers > 10 * SEEDS, "{}", summary.report());
+    assert!(figures.messages > 20 * SEEDS, "{}", summary.report());
     assert!(figures.lost_with_node > SEEDS && figures.wills > 10 * SEEDS, "{}", summary.report());
 }
 
@@ -35,9 +36,24 @@ fn no_query_waits_for_an_election_while_five_nodes_are_restarted_in_turn() {
             lease_ms: 5000,
             changed_lease_ms: None,
             snapshot_every: 5000,
+            inboxes: seed == 1,
             weather,
             ..Plan::new(seed)
         });
         assert!(outcome.failure.is_none(), "{}", outcome.report());
+    }
+}
+
+#[test]
+fn inbox_groups_are_founded_when_the_last_node_is_upgraded() {
+    let outcome = upgrade(Plan { nodes: 3, ..Plan::new(0) });
+    assert!(outcome.failure.is_none() && outcome.figures.messages > 20, "{}", outcome.report());
+}
+
+#[test]
+fn messages_move_with_their_partitions_until_one_of_five_nodes_is_left() {
+    for (seed, snapshot_every) in [(0, 20), (1, 5000)] {
+        let outcome = scale_in(Plan { nodes: 5, replicas: 3, partitions: 3, snapshot_every, ..Plan::new(seed) });
+        assert!(outcome.failure.is_none() && outcome.figures.messages > 100, "{}", outcome.report());
     }
 }

@@ -2,6 +2,7 @@
 //! written down as invariants is used as it stands.
 
 pub(crate) mod acknowledged_claim_is_not_lost;
+pub(crate) mod acknowledged_message_is_kept;
 pub(crate) mod claims_apply_once;
 pub(crate) mod cluster_rules;
 pub(crate) mod epochs_only_grow;
