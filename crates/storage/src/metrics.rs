@@ -4,7 +4,7 @@
 
 use metrics::{Counter, Histogram};
 
-/// Seconds from the first byte given to sled until a group commit is durable.
+/// Seconds from the first byte written until a group commit is durable.
 pub const SYNC_SECONDS: &str = "rollcall_storage_sync_seconds";
 /// Log entries in one group commit.
 pub const COMMIT_ENTRIES: &str = "rollcall_storage_commit_entries";
