@@ -26,6 +26,9 @@ use std::{
 };
 use tokio::sync::watch;
 
+/// Encodes a state as it was when this was made.
+pub(crate) type Encoding = Box<dyn FnOnce() -> Result<Vec<u8>, PayloadError>>;
+
 /// A state that is replicated through a log.
 pub trait Replicated: Sized + Send + Sync + 'static {
     /// What enters the log.
@@ -38,8 +41,8 @@ pub trait Replicated: Sized + Send + Sync + 'static {
     fn real_time(&self) -> &RealTime;
     /// Applies one command at its position. Never fails: every refusal is an outcome.
     fn apply(&mut self, index: LogIndex, command: Self::Command) -> Self::Outcome;
-    /// A copy to encode while the log goes on, where copying is much faster than encoding.
-    fn copy_for_snapshot(&self) -> Option<Self> {
+    /// [`Self::encode`] of a copy, to be run while the log goes on, where copying is much faster than encoding.
+    fn encode_later(&self) -> Option<Encoding> {
         None
     }
     /// Becomes the state of a snapshot.
@@ -238,10 +241,10 @@ impl<S: Replicated> AnyReplica for Replica<S> {
         let applied = self.applied.read();
         let (last, membership) = (applied.last, applied.membership.clone());
         *self.growth.lock() = Growth::default();
-        let encoded = match applied.state.copy_for_snapshot() {
-            Some(copy) => {
+        let encoded = match applied.state.encode_later() {
+            Some(encode) => {
                 drop(applied);
-                copy.encode()
+                encode()
             }
             None => applied.state.encode(),
         };

@@ -4,12 +4,15 @@ use crate::{
     config::INBOX_LIMITS_AT_FIRST,
     inboxes::storage::{cache::Cache, excerpt::Excerpt},
     payload::{self, INBOX_FORMAT_VERSION, PayloadError},
-    replica::Replicated,
+    replica::{Encoding, Replicated},
 };
 use parking_lot::Mutex;
-use rollcall_inbox::{Command, InboxState, StepOutcome};
+use rollcall_inbox::{Command, InboxState, Snapshot, StepOutcome};
 use rollcall_types::{ClusterTime, LogIndex, RealTime};
-use std::sync::Arc;
+use std::{
+    hash::{BuildHasher as _, RandomState},
+    sync::Arc,
+};
 
 /// The state of one inbox group.
 pub struct Inboxes {
@@ -24,12 +27,14 @@ pub struct Inboxes {
 impl Default for Inboxes {
     /// Before the first log entry.
     fn default() -> Inboxes {
-        Inboxes::of(InboxState::new(INBOX_LIMITS_AT_FIRST))
+        Inboxes::of(InboxState::new(INBOX_LIMITS_AT_FIRST).snapshot())
     }
 }
 
 impl Inboxes {
-    fn of(state: InboxState) -> Inboxes {
+    fn of(snapshot: Snapshot) -> Inboxes {
+        // A seed that clients cannot know, so that they cannot choose filters that collide. No outcome depends on it.
+        let state = InboxState::from_snapshot(snapshot, RandomState::new().hash_one(0));
         Inboxes { state, cache: Arc::default(), real_time: RealTime::default() }
     }
 
@@ -62,8 +67,9 @@ impl Replicated for Inboxes {
         outcomes
     }
 
-    fn copy_for_snapshot(&self) -> Option<Inboxes> {
-        Some(Inboxes::of(self.state.clone()))
+    fn encode_later(&self) -> Option<Encoding> {
+        let snapshot = self.state.snapshot();
+        Some(Box::new(move || payload::encode_as(INBOX_FORMAT_VERSION, &snapshot)))
     }
 
     fn replace(&mut self, restored: Inboxes) {

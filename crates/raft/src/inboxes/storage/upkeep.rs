@@ -21,9 +21,8 @@ const SWEEP_ENTRIES_MAX: usize = 1024;
 /// Bytes of excerpts at which they are written.
 const SWEEP_WRITE_BYTES: usize = 1 << 20;
 
-/// What an excerpt takes on disk beside its messages, and each message beside the bytes that the rules count, at most.
+/// What an excerpt takes on disk at most, beside the bytes that the rules count for its messages.
 const EXCERPT_OVERHEAD_BYTES: u64 = 128;
-const MESSAGE_OVERHEAD_BYTES: u64 = 24;
 
 fn is_snapshot_due(growth: Growth, snapshot_every: u64) -> bool {
     (growth.bytes >= SNAPSHOT_AFTER_BYTES || growth.entries >= snapshot_every)
@@ -132,10 +131,9 @@ fn release_from(messages: &MessageStore, from: u64) -> Option<(u64, Vec<(u64, u6
     let (mut unneeded, mut sparse) = (Vec::new(), Vec::new());
     for (index, stored) in archived {
         let is_sparse = |needed: u64| 3 * (needed + EXCERPT_OVERHEAD_BYTES) < 2 * stored;
-        let overhead = || MESSAGE_OVERHEAD_BYTES * applied.state.state.needed_of(LogIndex(index)).len() as u64;
         match applied.state.needed_bytes(LogIndex(index)) {
             None => unneeded.push(index),
-            Some(needed) if is_sparse(needed) && is_sparse(needed + overhead()) => sparse.push((index, stored)),
+            Some(needed) if is_sparse(needed) => sparse.push((index, stored)),
             Some(_) => {}
         }
     }
