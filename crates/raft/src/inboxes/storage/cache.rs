@@ -50,3 +50,20 @@ impl Cache {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_to_come_leave_when_the_cache_is_full_or_they_are_not_needed() {
+        let held = |cache: &Cache| cache.excerpts.keys().map(|index| index.0).collect::<Vec<_>>();
+        let mut cache = Cache::new(3 * Excerpt::default().memory_bytes());
+        for index in [7, 8, 9, 9, 2] {
+            cache.insert(LogIndex(index), Arc::default());
+        }
+        assert_eq!(held(&cache), [2, 8, 9]);
+        cache.trim(|index| index.0 != 8);
+        assert_eq!(held(&cache), [2, 9]);
+    }
+}

@@ -5,6 +5,8 @@
 mod cache;
 pub(crate) mod excerpt;
 pub(crate) mod messages;
+#[cfg(test)]
+mod move_test;
 pub(crate) mod pull;
 pub(crate) mod start;
 pub(crate) mod state;
