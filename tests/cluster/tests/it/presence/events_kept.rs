@@ -31,10 +31,10 @@ fn wills_and_events_of_a_killed_nodes_clients_reach_subscribers_that_are_away_on
     let of_events: Vec<_> = (0..SUBSCRIBERS).map(|n| operator(&format!("events-{n}"))).collect();
     for (wills, events) in of_wills.iter().zip(&of_events) {
         subscribed(&cluster, 2, wills, "state/#", 1).disconnect().unwrap();
-        // Events of its own connect may come before the SUBACK.
+        // Events about itself come at once, so it cannot expect a silent close.
         let (mut events, _) = arrive(&cluster, 2, events);
         events.subscribe_at("$events/+", 1).unwrap();
-        events.disconnect().unwrap();
+        drop(events);
     }
     let ids: Vec<_> = (0..CLIENTS).map(|n| format!("lost-{n:02}")).collect();
     let mut witness = subscribed(&cluster, 0, &user_connect(Version::V5, "witness"), "state/#", 1);
@@ -91,7 +91,7 @@ fn a_persistent_member_of_a_shared_subscription_gets_the_events_of_its_absence()
     let cluster = Cluster::beside_others();
     let (mut member, _) = arrive(&cluster, 0, &operator("member"));
     member.subscribe_at("$share/audit/$events/+", 1).unwrap();
-    member.disconnect().unwrap();
+    drop(member);
     (0..CLIENTS).for_each(|n| cluster.connect(n % 3, &format!("car-{n}")).disconnect().unwrap());
     let mut member = resume(&cluster, 1, &operator("member"));
     check_order(&events_until(&mut member, "car-", WITHIN, |so_far| count(so_far, "client.disconnected") == CLIENTS));
