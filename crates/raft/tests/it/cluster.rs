@@ -12,9 +12,7 @@ use rollcall_proto::Kind;
 use rollcall_raft::{GroupsConfig, Replication, Topology};
 use rollcall_retained::RetainedLimits;
 use rollcall_storage::{DataDirectory, Store, StoreConfig};
-use rollcall_types::{
-    ClientId, DirectoryId, Epoch, GroupId, InboxGroup, Incarnation, NodeId, NodeName, Owner, Protocol,
-};
+use rollcall_types::{ClientId, Epoch, GroupId, InboxGroup, Incarnation, NodeId, NodeName, Owner, Protocol};
 use std::{
     collections::BTreeMap,
     net::TcpListener,
