@@ -81,7 +81,7 @@ fn through_a_power_loss_of_all_nodes(cluster: &mut Cluster) {
     fleet.collect(cluster, 1);
 }
 
-/// Nodes that cannot write end. Once there is room, they alone have all that was acknowledged.
+/// Nodes that cannot write acknowledge nothing. Restarted with room, they alone have all that was acknowledged.
 fn through_full_disks_of_a_majority(cluster: &mut Cluster) {
     let device = persistent(Version::V5, "patient");
     subscribed(cluster, 0, &device, "large", 1).disconnect().unwrap();
