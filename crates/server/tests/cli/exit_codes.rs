@@ -75,6 +75,7 @@ const IN_VAIN: &[&str] = &[
     "bench connect --target NOBODY --count 1",
     "bench publish --target NOBODY --clients 1",
     "bench storm --target NOBODY --count 1 --within-s 1",
+    "bench sessions resume --target NOBODY --count 1 --timeout-ms 200",
     "config check /nowhere/a.toml",
     "config show --config /nowhere/a.toml",
     "completions bash",
