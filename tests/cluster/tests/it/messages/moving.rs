@@ -185,18 +185,20 @@ fn sessions_move(cluster: &Cluster) {
         a_session_moves_with_its_client_from_node_to_node,
         a_client_that_moves_while_messages_come_misses_none_that_was_acknowledged,
         a_subscriber_of_events_that_moves_while_clients_come_misses_none,
-        another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere,
     ] {
         scenario(cluster);
         let path = format!("clients/{CLIENT}?delete_session=true");
         let ended = call(cluster, (0, OPERATOR), "DELETE", &path, &Value::Null);
-        assert!([204, 404].contains(&ended.status), "{ended:?}");
+        assert_eq!(ended.status, 204, "{ended:?}");
     }
 }
 
 #[test]
 fn sessions_with_an_inbox_follow_their_clients() {
-    sessions_move(&Cluster::beside_others());
+    let cluster = Cluster::beside_others();
+    sessions_move(&cluster);
+    // The guard needs a stored format that `keep_way_back` holds back.
+    another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere(&cluster);
 }
 
 #[test]
