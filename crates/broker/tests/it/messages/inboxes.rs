@@ -11,7 +11,8 @@ use rollcall_types::{DisconnectReason, Epoch, InboxGroup, QoS};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use crate::fakes::{FakeBoard, FakeInboxes};
+use super::inbox_group::FakeInboxes;
+use crate::fakes::FakeBoard;
 use crate::world::{World, arrived, message_at, poll, publishes, requested, topics};
 
 const ACCEPTED: PublishVerdict = PublishVerdict::Accepted { matched: true };
