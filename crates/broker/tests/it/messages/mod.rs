@@ -3,8 +3,9 @@
 pub(crate) mod announcing;
 pub(crate) mod data_plane;
 pub(crate) mod events;
+pub(crate) mod inbox_group;
 pub(crate) mod inboxes;
-mod point_to_point;
+pub(crate) mod point_to_point;
 pub(crate) mod retained;
 pub(crate) mod sharing;
 pub(crate) mod slow_consumers;

@@ -37,10 +37,12 @@ async fn what_another_node_sends_again_under_its_number_is_delivered_once() {
     let world = World::default();
     let a = world.connect("a").await;
     let epoch = a.connection().epoch();
-    let send = |number| world.broker.deliver_to_client(&id("a"), epoch, &message("x/p2p/a"), number).await;
-    assert!([Some(7), Some(7), Some(8), Some(7)].into_iter().all(send), "each time it is told as taken");
+    let send = async |number| world.broker.deliver_to_client(&id("a"), epoch, &message("x/p2p/a"), number).await;
+    for number in [7, 7, 8, 7] {
+        assert!(send(Some(number)).await, "each time it is reported as taken");
+    }
     assert_eq!(deliveries(a.connection()).len(), 2);
-    assert!(send(None) && send(None), "from nodes of earlier versions");
+    assert!(send(None).await && send(None).await, "from nodes of earlier versions");
     assert_eq!(deliveries(a.connection()).len(), 2);
 }
 
