@@ -39,7 +39,9 @@ pub(crate) async fn run(groups: Arc<Groups>, cluster: Arc<ClusterClient>) {
     let mut logged = None;
     while !groups.inboxes_founded() {
         tokio::time::sleep(FOUND_EVERY).await;
-        if groups.cluster().handle.is_leader()
+        let is_formed = groups.cluster().replica.read().state.facts().is_some();
+        if is_formed
+            && groups.cluster().handle.is_leader()
             && let Err(why) = found(&groups, &cluster).await
             && logged.as_ref() != Some(&why)
         {
@@ -67,9 +69,6 @@ async fn propose(groups: &Groups, cluster: &ClusterClient) -> NotFounded {
     let (begun, no_terms) = (Instant::now(), BTreeMap::new());
     loop {
         let members = groups.cluster().replica.read().state.members().clone();
-        if members.is_empty() {
-            return NotFounded::Uncommitted;
-        }
         let others = || members.iter().filter(|(node, _)| **node != groups.me());
         let replies = join_all(others().map(|(node, _)| term_check::ask(groups, *node, &no_terms))).await;
         let mut is_complete = true;
