@@ -22,6 +22,7 @@ use crate::{
         registry::{ConnectLock, NotEntered},
     },
     handover::fetch::{FreshClaim, Here},
+    inboxes::attach::BEGAN_ELSEWHERE,
     metrics::{DropReason, Metrics},
     publish::is_reserved,
     sessions::SessionRequest,
@@ -109,19 +110,27 @@ impl Broker {
             self.log_contention(&client_id, peer);
             return Err(ConnectRefusal::Flapping);
         }
-        let session_request = SessionRequest::of(&request, &account, peer.ip());
+        let mut session_request = SessionRequest::of(&request, &account, peer.ip());
         let before = self.look_before(&session_request).await?;
         let granted = self.store.claim(self.details(request, &account, peer)).await.map_err(refusal)?;
         if granted.displaced.is_some() {
             self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
         }
         let fresh = FreshClaim::new(self, client_id.clone(), granted.epoch);
-        let (turn, resumable, inbox) = if granted.session.is_some() && self.inbox_log().is_some() {
-            let (turn, inbox) = self.open_inbox(&session_request, before, (granted, incarnation), turn).await?;
-            (turn, inbox.as_ref().map(|inbox| inbox.session.clone()), inbox)
-        } else {
-            let (turn, resumable) = self.session_to_resume(&session_request, before, &granted, turn).await?;
-            (turn, resumable, None)
+        let began = granted.session.filter(|_| self.inbox_log().is_some());
+        let (turn, inbox) = match began {
+            Some(_) => self.open_inbox(&session_request, &before, (granted, incarnation), turn).await?,
+            None => (turn, None),
+        };
+        let (turn, resumable) = match (&inbox, began) {
+            (Some(inbox), _) => (turn, Some(inbox.session.clone())),
+            (None, None | Some(BEGAN_ELSEWHERE)) => {
+                self.session_to_resume(&session_request, before, &granted, turn).await?
+            }
+            (None, Some(_)) => {
+                session_request.terms.session_expiry_s = 0;
+                (turn, None)
+            }
         };
         self.await_displaced_will(&client_id, &granted).await;
         fresh.entered();
@@ -379,6 +388,7 @@ impl Broker {
 }
 
 /// What was known of a client's session before its claim.
+#[derive(Clone)]
 pub(crate) struct Before {
     /// The one of this node, with the epoch it was last served under.
     here: Here,

@@ -23,7 +23,7 @@ use crate::sessions::SessionRequest;
 use crate::{Broker, Connection};
 
 /// The beginning of a session that was in a node's memory or in a backup first.
-const BEGAN_ELSEWHERE: Epoch = Epoch(0);
+pub(crate) const BEGAN_ELSEWHERE: Epoch = Epoch(0);
 /// Longest wait until the other nodes know where messages of QoS 0 go now. One that is silent holds nobody up for longer.
 const ANNOUNCED_WITHIN: Duration = Duration::from_millis(250);
 
@@ -46,11 +46,12 @@ impl Drop for OpenInbox {
 }
 
 impl Broker {
-    /// Attaches to the inbox of the session that the claim names. `None`: the session ends with its connection.
+    /// Attaches to the inbox of the session that the claim names. `None`: it gets none, and ends with its connection
+    /// unless it began elsewhere.
     pub(crate) async fn open_inbox(
         self: &Arc<Self>,
         request: &SessionRequest,
-        before: Before,
+        before: &Before,
         (granted, incarnation): (ClaimGranted, Incarnation),
         turn: ConnectLock,
     ) -> Result<(ConnectLock, Option<OpenInbox>), ConnectRefusal> {
@@ -80,15 +81,14 @@ impl Broker {
             readers.link.attach(request, granted.epoch, session, incarnation, &self.handovers).await?
         else {
             self.metrics.limited("inbox_bytes");
-            // One that may have messages somewhere is not given up for lack of room.
-            return if imports { Err(ConnectRefusal::SessionsUnavailable) } else { Ok((turn, None)) };
+            return Ok((turn, None));
         };
         self.sessions_ended(attached.ended.take().into_iter().collect());
         let served = Served { epoch: granted.epoch, incarnation };
         let link = InboxLink::new(readers.link.clone(), attached.attachment, incarnation);
         let (turn, open, has_messages) = if imports && !attached.resumed {
             // A task of its own, so that a CONNECT that is given up leaves the session in one place.
-            let (broker, readers, request) = (self.clone(), readers.clone(), request.clone());
+            let (broker, readers, request, before) = (self.clone(), readers.clone(), request.clone(), before.clone());
             let import = self.handovers.spawn(async move {
                 let imported = broker.import_session(&link, &request, before, &granted, turn).await;
                 let (turn, attached) = imported.inspect_err(|_| link.abandon(0))?;

@@ -43,7 +43,7 @@ pub trait InboxLog: Send + Sync + 'static {
     fn look_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime));
 }
 
-/// The outcome of an operation. An error means that the incarnation is over, and the operation may have been applied.
+/// The outcome of an operation. `NotServing`: it may have been applied. `Unavailable`: it is too large for an entry.
 pub type Proposed = BoxFuture<'static, Result<Outcome, InboxError>>;
 
 /// Resolves when a queue has room again, or its incarnation is over.

@@ -229,6 +229,9 @@ impl Engine {
                 self.outbound.gate.guard(held.connection().clone());
                 let may_send = held.connection().may_send();
                 let session_present = held.session_present();
+                if held.connection().with_session(|session| session.is_some_and(|session| session.expiry_s() == 0)) {
+                    self.session.session_is_not_kept();
+                }
                 self.held = Some(held);
                 self.asking = None;
                 if has_ended(&self.outbound.io) {

@@ -94,6 +94,15 @@ impl Connection {
         matches!(self.state, State::Open)
     }
 
+    /// Before [`Event::Admitted`]: the session ends with this connection, whatever the client asked for.
+    pub fn session_is_not_kept(&mut self) {
+        if let State::Claiming(connack) = &mut self.state
+            && self.session_expiry_s > 0
+        {
+            connack.session_expiry_s = Some(0);
+        }
+    }
+
     /// MQTT 3 has no code for "over quota": such a client is slowed down by not reading from it.
     #[must_use]
     pub fn is_slowed_by_not_reading(&self) -> bool {

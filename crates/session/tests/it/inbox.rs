@@ -1,7 +1,9 @@
 //! A connection to a replicated inbox: identifiers from its numbers, and packets that wait for a commit.
 
-use crate::steps::{Machine, at, delivery, id, open, packet, terms};
-use rollcall_session::{Delivery, InboxStart, Outgoing, Packet, Report, ReportDue, Session};
+use crate::steps::{Machine, at, connect, delivery, fresh, id, open, packet, terms};
+use rollcall_session::{
+    Connect, Delivery, Effect, Event, InboxStart, Limits, Outgoing, Packet, Report, ReportDue, Session,
+};
 use rollcall_types::{Protocol, QoS};
 
 /// Four numbers may be sent beyond a report, and the client's message 9 awaits its PUBREL.
@@ -85,4 +87,13 @@ fn an_expired_message_is_sent_only_where_its_qos_2_handshake_may_have_begun() {
     let mut machine = attached(0, 2, items);
     assert_eq!(sent(&mut machine), ["2 again"]);
     assert_eq!(machine.session.take_report(), Some(Report { below: 1, finished: vec![2], ..Report::default() }));
+}
+
+#[test]
+fn connack_says_when_a_session_gets_no_inbox() {
+    let mut machine = fresh(Limits::default());
+    packet(&mut machine, Packet::Connect(Box::new(Connect { session_expiry_s: 60, ..connect(Protocol::V5) })));
+    machine.connection.session_is_not_kept();
+    let effects = machine.handle(Event::Admitted { session_present: false }, at(1));
+    assert!(matches!(&effects[..], [Effect::Send(Outgoing::ConnAck(connack))] if connack.session_expiry_s == Some(0)));
 }

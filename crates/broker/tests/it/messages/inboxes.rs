@@ -4,8 +4,8 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use rollcall_broker::{Extensions, HeldClaim, Subscribed};
-use rollcall_contracts::FanOut;
-use rollcall_inbox::Recipients;
+use rollcall_contracts::{FanOut, InboxLog};
+use rollcall_inbox::{Housekeeping, InboxLimits, Recipients};
 use rollcall_session::{PublishVerdict, Receipt, RequestedSubscription, RetainHandling};
 use rollcall_types::{DisconnectReason, Epoch, InboxGroup, QoS};
 use tokio::sync::oneshot;
@@ -129,4 +129,16 @@ async fn a_session_in_memory_brings_its_messages_and_identifiers_into_its_inbox(
     assert_eq!((again.packet_id, again.dup, queued.dup), (sent.packet_id, true, false));
     node.publish(&next, "new", QoS::AtLeastOnce, 3).await;
     assert_eq!(node.log.counts().messages, 3);
+}
+
+#[tokio::test]
+async fn in_a_full_group_a_new_session_ends_with_its_connection_and_one_from_before_stays_in_memory() {
+    for (began, kept) in [(Epoch(1), false), (Epoch(0), true)] {
+        let node = Node::new(Some(began));
+        let no_room = InboxLimits { group_bytes: 1, ..InboxLimits::default() };
+        node.log.housekeep(InboxGroup(0), Housekeeping::Limit(no_room)).await.unwrap();
+        node.connect().await.release(DisconnectReason::Normal);
+        assert_eq!(node.world.broker.sessions_kept(), usize::from(kept));
+        assert_eq!(node.connect().await.session_present(), kept);
+    }
 }

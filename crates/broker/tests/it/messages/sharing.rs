@@ -177,7 +177,7 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
     *world.peers.spread.lock().unwrap() =
         Some(FanOut { here, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), view: None });
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
-    world.broker.will_due(&ClientId::new("w").unwrap(), &message("s"), true);
+    world.broker.will_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
     let mut finding = Box::pin(world.broker.clone().find_members());
     let found = async {
         tokio::select! {
