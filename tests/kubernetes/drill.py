@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from time import monotonic
 
 import kube
+from absentee import Absentee
 from clients import awaited
 from fleet import Fleet
 from kube import kubectl, sh
@@ -27,6 +28,7 @@ class Drill:
         self.earlier_chart = earlier_chart
         self.pages = Pages()
         self.fleet: Fleet | None = None
+        self.absentee: Absentee | None = None
         self.founders: dict[str, int] = {}
         # The revision of the release to which the rollback goes.
         self.revision = 1
@@ -73,6 +75,9 @@ class Drill:
 
     def run(self, step: Callable[["Drill"], str | None], bounds: Bounds) -> None:
         """Runs a step, judges it, and adds its row to the table."""
+        if self.fleet:
+            self.absentee = self.absentee or Absentee(self.fleet.password)
+            self.absentee.queue()
         began = monotonic()
         remark = step(self)
         ended, away, unanswered = monotonic(), 0.0, 0.0
@@ -91,6 +96,8 @@ class Drill:
         assert away <= bounds.away and unanswered <= bounds.unanswered, f"beyond {bounds}: {fleet.waits}"
         members = self.members()
         assert members.keys() == kube.pods().keys() and self.founders.items() <= members.items(), members
+        if self.absentee:
+            self.absentee.collect()
         fleet.waits.clear()
         fleet.excused.clear()
 
@@ -98,4 +105,4 @@ class Drill:
         if self.fleet:
             self.answers += len(self.fleet.answers)
             self.fleet.end()
-        self.fleet = None
+        self.fleet = self.absentee = None
