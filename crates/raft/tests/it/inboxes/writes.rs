@@ -64,7 +64,10 @@ async fn a_full_lane_has_room_again_when_its_group_answers_or_its_incarnation_en
     let (log, large) = (node.replication.inboxes(), Operation::Publish(message(0, 1 << 20)));
     let fill = || {
         leader.treat_calls(|kind, _| (kind == Kind::InboxPropose).then_some(Fault::Refused));
-        (0..100).take_while(|_| log.room(GROUP).is_none()).map(|_| propose(node, GROUP, large.clone())).count()
+        (0..100)
+            .take_while(|_| log.room(GROUP).is_none())
+            .inspect(|_| drop(propose(node, GROUP, large.clone())))
+            .count()
     };
     assert_eq!(fill(), 64);
     let mut room = log.room(GROUP).unwrap();
