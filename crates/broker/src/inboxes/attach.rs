@@ -71,6 +71,7 @@ impl Broker {
         let detaching = self.inboxes.detaching.lock().get(&request.client_id).cloned();
         if let Some(detaching) = detaching {
             detaching.cancelled().await;
+            self.inboxes.detaching.lock().remove(&request.client_id);
         }
         if let Some(room) = readers.link.log.room(readers.link.id) {
             room.await;
@@ -173,11 +174,13 @@ impl Broker {
                 let (detaching, session, proposed) =
                     (self.inboxes.detaching.clone(), session.clone(), CancellationToken::new());
                 detaching.lock().insert(session.client_id.clone(), proposed.clone());
+                // Also where the task ends with the listener's thread: the next CONNECT must not wait for ever.
+                let proposed = proposed.drop_guard();
                 let later = self.handovers.spawn(async move {
                     accepting.cancelled().await;
                     let detached = session.inbox.as_ref().map(|link| link.propose(detach));
                     detaching.lock().remove(&session.client_id);
-                    proposed.cancel();
+                    drop(proposed);
                     OptionFuture::from(detached).await
                 });
                 later.map(drop).boxed()
