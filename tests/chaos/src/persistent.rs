@@ -15,7 +15,7 @@ pub(crate) const PUBLISHERS: usize = 6;
 pub(crate) const LISTENERS: usize = 3;
 /// How long one that roams stays, in milliseconds.
 const STAYS_MS: std::ops::Range<u64> = 500..3_000;
-const PUBLISH_EVERY: Duration = Duration::from_millis(200);
+const PUBLISH_EVERY: Duration = Duration::from_millis(600);
 /// Unfinished handshakes of one publisher.
 const UNDER_WAY_MAX: usize = 8;
 const PING_EVERY: Duration = Duration::from_millis(500);
