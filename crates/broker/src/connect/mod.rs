@@ -21,7 +21,7 @@ use crate::{
         enhanced::Proved,
         registry::{ConnectLock, NotEntered},
     },
-    handover::fetch::{FreshClaim, Here},
+    handover::fetch::{Before, FreshClaim, Here},
     inboxes::attach::BEGAN_ELSEWHERE,
     metrics::{DropReason, Metrics},
     publish::is_reserved,
@@ -32,7 +32,7 @@ use rollcall_contracts::{
 };
 use rollcall_presence::ClaimDetails;
 use rollcall_session::{ConnectRefusal, ConnectRequest, Order};
-use rollcall_types::{ClientId, DisconnectReason, Epoch, Incarnation, PartitionId, Will};
+use rollcall_types::{ClientId, DisconnectReason, Incarnation, PartitionId, Will};
 use std::{
     net::SocketAddr,
     sync::{Arc, atomic::Ordering},
@@ -385,17 +385,6 @@ impl Broker {
             will: request.will,
         }
     }
-}
-
-/// What was known of a client's session before its claim.
-#[derive(Clone)]
-pub(crate) struct Before {
-    /// The one of this node, with the epoch it was last served under.
-    here: Here,
-    /// Epoch of the last claim on record.
-    last: Option<Epoch>,
-    /// Whose record it is.
-    partition: PartitionId,
 }
 
 /// The displaced connection of this node is notified at once; a displaced one elsewhere learns it from the store.

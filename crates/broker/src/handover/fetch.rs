@@ -69,6 +69,17 @@ const HANDOVERS_MAX: usize = 4096;
 /// A session of this node that the client may go on with, unless another node has a later one.
 pub(crate) type Here = Option<(Arc<ClientSession>, Epoch)>;
 
+/// What was known of a client's session before its claim.
+#[derive(Clone)]
+pub(crate) struct Before {
+    /// The one of this node, with the epoch it was last served under.
+    pub(crate) here: Here,
+    /// Epoch of the last claim on record.
+    pub(crate) last: Option<Epoch>,
+    /// Whose record it is.
+    pub(crate) partition: PartitionId,
+}
+
 /// A claim that no connection holds yet: whoever gives up on it releases it.
 pub(crate) struct FreshClaim<'a> {
     broker: &'a Broker,

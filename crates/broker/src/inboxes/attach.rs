@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 use super::Readers;
 use super::link::{GroupLink, InboxLink};
 use crate::client_session::{ClientSession, Served};
-use crate::connect::Before;
 use crate::connect::registry::ConnectLock;
+use crate::handover::fetch::Before;
 use crate::sessions::SessionRequest;
 use crate::{Broker, Connection};
 

@@ -16,9 +16,8 @@ use tokio::time::timeout;
 use super::link::InboxLink;
 use crate::Broker;
 use crate::client_session::{ClientSession, Copied};
-use crate::connect::Before;
 use crate::connect::registry::ConnectLock;
-use crate::handover::fetch::flush_all;
+use crate::handover::fetch::{Before, flush_all};
 use crate::sessions::SessionRequest;
 
 /// Longest wait until all nodes write to the inbox.
