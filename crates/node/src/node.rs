@@ -244,7 +244,7 @@ impl Startup {
     }
 
     /// Who this process is, and whom to notify.
-    fn introducing(&self, me: NodeId, founding: &Founding, store: &Store) -> Result<Introducing, StartError> {
+    fn introducing(&self, me: NodeId, founding: &Founding, store: &Arc<Store>) -> Result<Introducing, StartError> {
         let directory = DirectoryId(self.directory.id().0);
         let process = Process::new(rand::random(), &self.directory.place()?, self.directory.count_start()?);
         let log_ends = store.log_ends();
@@ -252,7 +252,7 @@ impl Startup {
             Introduction { cluster_id: founding.cluster_id.clone(), node: me, directory, process, log_ends };
         let members = founding.members.iter().filter(|member| member.id != me).map(|m| m.addresses.mesh.clone());
         let addresses = members.chain(self.config.cluster.seeds.iter().cloned()).collect();
-        Ok(Introducing { mesh: Arc::clone(&self.mesh), addresses, introduction })
+        Ok(Introducing { mesh: Arc::clone(&self.mesh), addresses, introduction, store: Arc::downgrade(store) })
     }
 
     /// What this node says of itself, before it belongs to a cluster.

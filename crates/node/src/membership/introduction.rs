@@ -12,7 +12,11 @@ use rollcall_raft::{
     payload::{self, LIVENESS_FORMAT_VERSION},
 };
 use rollcall_serving::OtherMembers;
+use rollcall_storage::Store;
+use rollcall_types::GroupId;
 use rollcall_types::Incarnation;
+use std::collections::BTreeMap;
+use std::sync::Weak;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -28,7 +32,9 @@ pub(crate) struct Introducing {
     pub(crate) mesh: Arc<Mesh>,
     /// Where members were, or are to be found.
     pub(crate) addresses: BTreeSet<String>,
+    /// With the logs as they were at the start.
     pub(crate) introduction: Introduction,
+    pub(crate) store: Weak<Store>,
 }
 
 impl Introducing {
@@ -55,11 +61,42 @@ impl Introducing {
 
     /// What weighs most of all that is objected. Members that are silent, or of an earlier release, object to nothing.
     pub(crate) async fn ask(&self) -> Option<Objection> {
-        let request = Bytes::from(payload::encode_as(LIVENESS_FORMAT_VERSION, &self.introduction).ok()?);
+        let ends_now = || self.store.upgrade().map(|store| store.log_ends()).unwrap_or_default();
+        ask_while_logs_grow(&self.introduction.log_ends, ends_now, |log_ends| self.ask_once(log_ends)).await
+    }
+
+    async fn ask_once(&self, log_ends: LogEnds) -> Option<Objection> {
+        let introduction = Introduction { log_ends, ..self.introduction.clone() };
+        let request = Bytes::from(payload::encode_as(LIVENESS_FORMAT_VERSION, &introduction).ok()?);
         let asked = self.addresses.iter().map(|address| self.mesh.join(address, request.clone(), ANSWER_WITHIN));
         let answers = join_all(asked).await;
         let said = |bytes: Bytes| payload::decode_up_to::<Option<Objection>>(LIVENESS_FORMAT_VERSION, &bytes).ok();
         answers.into_iter().filter_map(|answer| said(answer.ok()?)?).min()
+    }
+}
+
+type LogEnds = BTreeMap<GroupId, u64>;
+
+/// A node that takes part goes on acknowledging entries, so a log that has changed since the start is not to be judged by its
+/// end. Asks again at most once for each log.
+async fn ask_while_logs_grow<F: Future<Output = Option<Objection>>>(
+    at_start: &LogEnds,
+    now: impl Fn() -> LogEnds,
+    ask: impl Fn(LogEnds) -> F,
+) -> Option<Objection> {
+    let excuse_changed = |mut ends: LogEnds| {
+        let changed = now().into_iter().filter(|(group, end)| at_start.get(group) != Some(end));
+        ends.extend(changed.map(|(group, _)| (group, u64::MAX)));
+        ends
+    };
+    let mut ends = excuse_changed(at_start.clone());
+    loop {
+        let objection = ask(ends.clone()).await;
+        let later = excuse_changed(ends.clone());
+        if objection != Some(Objection::OldDirectory) || later == ends {
+            return objection;
+        }
+        ends = later;
     }
 }
 
@@ -100,4 +137,23 @@ pub(crate) fn answer(replication: &Replication, request: &[u8]) -> Option<Result
         payload::encode_as(LIVENESS_FORMAT_VERSION, &objection).map(Bytes::from).map_err(|e| e.to_string())
     };
     Some(judge())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[tokio::test]
+    async fn a_log_that_grows_during_the_question_is_no_old_one_and_one_that_stays_behind_is() {
+        for (grows_to, objection) in [(9, None), (5, Some(Objection::OldDirectory))] {
+            let end = Cell::new(5);
+            let ends = || LogEnds::from([(GroupId(1), end.get())]);
+            let leader = |said: LogEnds| {
+                end.set(grows_to);
+                std::future::ready((said[&GroupId(1)] < 9).then_some(Objection::OldDirectory))
+            };
+            assert_eq!(ask_while_logs_grow(&ends(), ends, leader).await, objection);
+        }
+    }
 }
