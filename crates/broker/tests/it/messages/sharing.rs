@@ -170,7 +170,7 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
     world.subscribe(&plain, "s");
     world.broker.will_due(&ClientId::new("w").unwrap(), &message("s"), false);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
-    world.broker.will_due(&ClientId::new("w").unwrap(), &message("s"), true);
+    world.broker.will_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (1, 1));
     let here = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::whole() };
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::plain() };
