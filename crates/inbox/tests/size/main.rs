@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use rollcall_inbox::*;
 use rollcall_test_stored_bytes::{decode, encode};
 use rollcall_types::*;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The cost of one depends little on how many there are, and a build without optimization is slow.
 const SESSIONS: u64 = if cfg!(debug_assertions) { 5000 } else { 100_000 };
@@ -16,6 +17,23 @@ const MESSAGES: u64 = 100;
 const OPERATIONS_OF_A_BATCH: usize = 100;
 /// With its messages, beside its subscription.
 const BYTES_A_SESSION_MAX: u64 = 1300;
+/// The same where nothing of a message can be guessed from the one before.
+const BYTES_A_SESSION_ERRATIC_MAX: u64 = 1600;
+
+/// For the nth message of a round: its topic, and the bytes of its payload.
+type Traffic = fn(n: u64, round: u64) -> (u64, u64);
+
+/// Sizes and ordinals differ from round to round, as they do in life.
+fn steady(n: u64, round: u64) -> (u64, u64) {
+    (n + round * 37, 100 + round % 20)
+}
+
+/// Each round has another order, and each message another size.
+fn erratic(n: u64, round: u64) -> (u64, u64) {
+    let dice = |of: u64| xxh3_64(&of.to_le_bytes()) >> 40;
+    // A factor that ends in 1 shares no divisor with the number of topics, so each topic has its turn.
+    (n * (dice(round) * 10 + 1) + dice(!round), 100 + dice(n * MESSAGES + round) % 256)
+}
 
 fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
@@ -48,11 +66,12 @@ impl Group {
         }
     }
 
-    /// One message to each topic. Sizes and ordinals differ from round to round, as they do in life.
-    fn publish(&mut self, topics: u64, round: u64) {
+    /// One message to each topic.
+    fn publish(&mut self, topics: u64, round: u64, traffic: Traffic) {
         self.operate((0..topics).map(|n| {
-            let n = (n + round * 37) % topics;
-            let (topic, payload) = (format!("fleet/{n}"), vec![0; 100 + round as usize % 20]);
+            let (n, bytes) = traffic(n, round);
+            let n = n % topics;
+            let (topic, payload) = (format!("fleet/{n}"), vec![0; bytes as usize]);
             let message = Message {
                 topic,
                 payload,
@@ -94,28 +113,32 @@ fn line(n: u64, below: u64) -> Progress {
     Progress { attachment: Attachment(n), below, ..Progress::default() }
 }
 
-fn away(topics: u64) -> Group {
+fn away(topics: u64, traffic: Traffic, bytes_max: u64) -> Group {
     let before = resident_bytes();
     let mut group = Group::new();
     group.operate((1..=SESSIONS).flat_map(|n| [attach(n, 1), detach(n)]));
     let attached = resident_bytes();
     group.operate((1..=SESSIONS).flat_map(|n| [attach(n, 2), subscribe(SESSIONS + n, topics), detach(SESSIONS + n)]));
     let subscriptions = resident_bytes() - attached;
-    (0..MESSAGES).for_each(|round| group.publish(topics, round));
+    let to_come_and_go = std::mem::take(&mut group.busy) / (2 * SESSIONS) as u32;
+    (0..MESSAGES).for_each(|round| group.publish(topics, round, traffic));
     let bytes = (resident_bytes() - before - subscriptions) / SESSIONS;
     println!("{topics} topics: {bytes} bytes a session, and {} its subscription", subscriptions / SESSIONS);
+    println!("{to_come_and_go:?} to come and go, {:?} to append", group.busy / (SESSIONS * MESSAGES) as u32);
     assert_eq!(group.state.counts().messages, SESSIONS * MESSAGES);
-    assert!(bytes <= BYTES_A_SESSION_MAX, "{bytes} bytes a session");
+    assert!(bytes <= bytes_max, "{bytes} bytes a session");
     group
 }
 
 fn print_snapshot(state: &InboxState) {
     let began = Instant::now();
     let (snapshot, taken) = (state.snapshot(), began.elapsed());
-    let (bytes, began) = (encode(&snapshot), Instant::now());
+    let (bytes, written) = (encode(&snapshot), began.elapsed() - taken);
+    let began = Instant::now();
     let (read, loaded) = (decode::<InboxState>(&bytes), began.elapsed());
     assert_eq!(read.counts(), state.counts());
-    println!("snapshot: {} bytes a session, taken in {taken:?}, loaded in {loaded:?}", bytes.len() as u64 / SESSIONS);
+    let bytes = bytes.len() as u64 / SESSIONS;
+    println!("snapshot: {bytes} bytes a session, taken in {taken:?}, written in {written:?}, loaded in {loaded:?}");
 }
 
 /// Publish, wake, read, and a report for every ten messages.
@@ -126,7 +149,7 @@ fn print_time(fan_out: u64) {
     let mut best = Duration::MAX;
     for round in 0..MESSAGES {
         let after = LogIndex(group.index);
-        group.publish(topics, round);
+        group.publish(topics, round, steady);
         let began = Instant::now();
         for attachment in group.state.changed(NodeId(1), after).attachments.unwrap() {
             let ask = Ask { reader: Reader::Connection(attachment), from: round, messages: 100, bytes: u32::MAX };
@@ -143,8 +166,12 @@ fn print_time(fan_out: u64) {
 
 #[test]
 fn a_session_that_is_away_with_a_hundred_messages_costs_about_a_kilobyte() {
-    // Both are kept, or the second would use the memory of the first.
-    let groups = [away(1), away(SESSIONS)];
+    // All are kept, or one would use the memory of the one before.
+    let groups = [
+        away(1, steady, BYTES_A_SESSION_MAX),
+        away(SESSIONS, steady, BYTES_A_SESSION_MAX),
+        away(SESSIONS, erratic, BYTES_A_SESSION_ERRATIC_MAX),
+    ];
     groups.iter().for_each(|group| print_snapshot(&group.state));
     [1, 50].into_iter().for_each(print_time);
 }
