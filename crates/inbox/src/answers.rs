@@ -53,8 +53,8 @@ impl InboxState {
                 Answer::Sessions(self.inbox_of(client_id).and_then(|(_, inbox)| view(inbox, now)).into_iter().collect())
             }
             Query::Sessions(after, most) => {
-                let behind = self.clients.range::<ClientId, _>((after.as_ref().map_or(Unbounded, Excluded), Unbounded));
-                let views = behind.filter_map(|(_, slot)| view(self.stored.inboxes.get(*slot)?, now));
+                let behind = self.clients.behind(after.as_ref(), &self.stored.inboxes);
+                let views = behind.filter_map(|slot| view(self.stored.inboxes.get(slot)?, now));
                 Answer::Sessions(page(views, *most, view_bytes))
             }
             Query::Filters { prefix, after, most, members } => {

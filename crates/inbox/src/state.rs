@@ -11,9 +11,11 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::command::{Attachment, Batch, Command, Housekeeping, InboxLimits, Operation, Step};
 use crate::outcome::{Outcome, StepOutcome};
+use crate::parts::clients::Clients;
 use crate::parts::filter_index::FilterIndex;
 use crate::parts::inbox::{Inbox, Slot};
 use crate::parts::needed::Needed;
+use crate::parts::sorted::Sorted;
 use crate::parts::window::Window;
 use crate::query::{Place, Route};
 use crate::snapshot::Snapshot;
@@ -23,12 +25,12 @@ use crate::snapshot::Snapshot;
 #[serde(from = "Snapshot")]
 pub struct InboxState {
     pub(crate) stored: Snapshot,
-    pub(crate) clients: BTreeMap<ClientId, Slot>,
+    pub(crate) clients: Clients,
     pub(crate) attachments: BTreeMap<Attachment, Slot>,
     pub(crate) filters: FilterIndex,
     pub(crate) needed: Needed,
     /// Inboxes of clients that are away, by when something of them expires.
-    pub(crate) due: BTreeSet<(ClusterTime, Slot)>,
+    pub(crate) due: Sorted<(ClusterTime, Slot)>,
     /// Those that could give up messages, by shared subscription.
     pub(crate) stranded: BTreeMap<Arc<str>, BTreeSet<Slot>>,
     /// Topics, over all subscriptions.
@@ -62,8 +64,8 @@ impl InboxState {
     }
 
     fn index_inbox(&mut self, slot: Slot) {
+        self.clients.insert(slot, &self.stored.inboxes);
         let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return };
-        self.clients.insert(inbox.client_id.clone(), slot);
         inbox.deliveries().for_each(|delivery| self.needed.hold(&delivery));
         let away_from = inbox.away_from();
         for subscribed in &mut inbox.subscriptions {
@@ -161,7 +163,7 @@ impl InboxState {
     }
 
     pub(crate) fn inbox_of(&self, client_id: &ClientId) -> Option<(Slot, &Inbox)> {
-        let slot = *self.clients.get(client_id)?;
+        let slot = self.clients.get(client_id, &self.stored.inboxes)?;
         Some((slot, self.stored.inboxes.get(slot)?))
     }
 }

@@ -1,6 +1,7 @@
 //! What the state is made of. No part knows the whole.
 
 pub(crate) mod backlog;
+pub(crate) mod clients;
 pub(crate) mod delivery;
 pub(crate) mod filter_index;
 pub(crate) mod inbox;
@@ -8,5 +9,6 @@ pub(crate) mod needed;
 pub(crate) mod packed;
 pub(crate) mod queue;
 pub(crate) mod recent;
+pub(crate) mod sorted;
 pub(crate) mod subscribed;
 pub(crate) mod window;

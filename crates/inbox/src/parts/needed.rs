@@ -6,27 +6,28 @@ use std::collections::btree_map::Entry;
 use rollcall_types::LogIndex;
 
 use super::delivery::Delivery;
+use super::sorted::{Position, Sorted};
 use crate::query::Place;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Needed {
-    /// By the first place of each.
-    blocks: BTreeMap<Place, Block>,
+    blocks: Sorted<Block>,
     /// Deliveries beyond the first.
     further: BTreeMap<Place, u32>,
     deliveries: u64,
     bytes: u64,
 }
 
-/// 64 neighbours in one entry.
-#[derive(Clone, Debug, Default)]
+/// 128 neighbours in one entry.
+#[derive(Clone, Debug)]
 struct Block {
-    bits: u64,
+    first: Place,
+    bits: u128,
     bytes: u64,
 }
 
-fn block_and_bit(place: Place) -> (Place, u64) {
-    let offset = place.ordinal % u64::BITS;
+fn block_and_bit(place: Place) -> (Place, u128) {
+    let offset = place.ordinal % u128::BITS;
     (Place { ordinal: place.ordinal - offset, ..place }, 1 << offset)
 }
 
@@ -49,14 +50,19 @@ impl Needed {
             return;
         }
         let (first, bit) = block_and_bit(place);
-        let block = self.blocks.entry(first).or_default();
-        if block.bits & bit == 0 {
-            block.bits |= bit;
-            block.bytes += u64::from(delivery.bytes);
-            self.bytes += u64::from(delivery.bytes);
-        } else {
-            *self.further.entry(place).or_default() += 1;
+        let bytes = u64::from(delivery.bytes);
+        match self.search(first).map(|at| &mut self.blocks[at]) {
+            Ok(block) if block.bits & bit != 0 => {
+                *self.further.entry(place).or_default() += 1;
+                return;
+            }
+            Ok(block) => {
+                block.bits |= bit;
+                block.bytes += bytes;
+            }
+            Err(at) => self.blocks.insert_at(at, Block { first, bits: bit, bytes }),
         }
+        self.bytes += bytes;
     }
 
     pub(crate) fn release(&mut self, delivery: &Delivery) {
@@ -68,23 +74,24 @@ impl Needed {
             if *further.get() == 0 {
                 further.remove();
             }
-        } else if let Entry::Occupied(mut block) = self.blocks.entry(first) {
-            block.get_mut().bits &= !bit;
-            block.get_mut().bytes -= u64::from(delivery.bytes);
+        } else if let Ok(at) = self.search(first) {
+            let block = &mut self.blocks[at];
+            block.bits &= !bit;
+            block.bytes -= u64::from(delivery.bytes);
             self.bytes -= u64::from(delivery.bytes);
-            if block.get().bits == 0 {
-                block.remove();
+            if block.bits == 0 {
+                self.blocks.remove_at(at);
             }
         }
     }
 
     pub(crate) fn entries(&self, from: LogIndex, most: usize) -> Vec<(LogIndex, u64)> {
         let mut entries: Vec<(LogIndex, u64)> = Vec::new();
-        for (first, block) in self.blocks.range(Place { index: from, ordinal: 0 }..) {
-            if let Some((_, bytes)) = entries.last_mut().filter(|(index, _)| *index == first.index) {
+        for block in self.blocks_from(from) {
+            if let Some((_, bytes)) = entries.last_mut().filter(|(index, _)| *index == block.first.index) {
                 *bytes += block.bytes;
             } else if entries.len() < most {
-                entries.push((first.index, block.bytes));
+                entries.push((block.first.index, block.bytes));
             } else {
                 break;
             }
@@ -94,9 +101,17 @@ impl Needed {
 
     pub(crate) fn ordinals(&self, index: LogIndex) -> Vec<u32> {
         let mut ordinals = Vec::new();
-        for (first, block) in self.blocks.range(Place { index, ordinal: 0 }..=Place { index, ordinal: u32::MAX }) {
-            ordinals.extend((0..u64::BITS).filter(|bit| block.bits & (1 << bit) != 0).map(|bit| first.ordinal + bit));
+        for Block { first, bits, .. } in self.blocks_from(index).take_while(|block| block.first.index == index) {
+            ordinals.extend((0..u128::BITS).filter(|bit| bits & (1 << bit) != 0).map(|bit| first.ordinal + bit));
         }
         ordinals
+    }
+
+    fn blocks_from(&self, index: LogIndex) -> impl Iterator<Item = &Block> {
+        self.blocks.iter_from(self.search(Place { index, ordinal: 0 }).unwrap_or_else(|at| at))
+    }
+
+    fn search(&self, first: Place) -> Result<Position, Position> {
+        self.blocks.search_by(|block| block.first.cmp(&first))
     }
 }

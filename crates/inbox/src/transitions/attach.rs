@@ -122,17 +122,16 @@ impl InboxState {
     }
 
     pub(super) fn begin(&mut self, inbox: Inbox) -> Slot {
-        let client_id = inbox.client_id.clone();
         let slot = self.stored.inboxes.insert(inbox);
-        self.clients.insert(client_id, slot);
+        self.clients.insert(slot, &self.stored.inboxes);
         slot
     }
 
     /// Removes an inbox. One that awaited its import held no session.
     pub(super) fn end(&mut self, slot: Slot) -> Option<EndedSession> {
         self.unwatch(slot);
+        self.clients.remove(slot, &self.stored.inboxes);
         let inbox = self.stored.inboxes.remove(slot)?;
-        self.clients.remove(&inbox.client_id);
         // Or a late attach of an earlier connection would find nothing that refuses it.
         self.stored.epochs.raise(&inbox.client_id, inbox.epoch);
         if let Some(connection) = &inbox.connection {

@@ -18,12 +18,13 @@ impl InboxState {
     /// When [`crate::Housekeeping::Expire`] has something to do.
     #[must_use]
     pub fn next_expiry(&self) -> Option<ClusterTime> {
-        self.due.first().map(|(at, _)| *at)
+        self.due.iter().next().map(|(at, _)| *at)
     }
 
     pub(crate) fn expire(&mut self, most: u32) -> Outcome {
         let now = self.stored.time;
-        let due: Vec<_> = self.due.range(..=(now, Slot::MAX)).take(most as usize).map(|(_, slot)| *slot).collect();
+        let due = self.due.iter().take_while(|(at, _)| *at <= now);
+        let due: Vec<_> = due.take(most as usize).map(|(_, slot)| *slot).collect();
         let mut ended = Vec::new();
         for slot in due {
             if self.stored.inboxes.get(slot).is_some_and(|inbox| inbox.has_expired(now)) {

@@ -54,7 +54,7 @@ impl InboxState {
             let published = Delivery::new(message, place, self.stored.time);
             for to in recipients {
                 let delivery = published.with(to.qos, to.retain, Labels::of(&to.subscription_ids, to.shared.as_ref()));
-                if let Some((slot, delivery)) = self.clients.get(&to.client_id).copied().zip(delivery) {
+                if let Some((slot, delivery)) = self.clients.get(&to.client_id, &self.stored.inboxes).zip(delivery) {
                     self.append(slot, delivery, 0);
                 }
             }
@@ -63,7 +63,7 @@ impl InboxState {
     }
 
     fn restore_session(&mut self, session: &RestoredSession) {
-        if self.clients.contains_key(&session.client_id) {
+        if self.inbox_of(&session.client_id).is_some() {
             return;
         }
         let slot = self.begin(Inbox {

@@ -1,0 +1,134 @@
+//! A sorted list in chunks. Filled in order it has no unused room, where a B-tree leaves half of each node empty; and the
+//! caller compares, so an item need not hold its key.
+
+use std::cmp::Ordering;
+use std::collections::VecDeque;
+use std::ops::{Index, IndexMut};
+
+/// A longer chunk is halved, since each change moves the items behind it.
+const CHUNK_MAX: usize = 64;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Sorted<T> {
+    /// None is empty.
+    chunks: VecDeque<Vec<T>>,
+    len: usize,
+}
+
+/// Where an item is or belongs, until the list changes. The default is the beginning.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Position {
+    chunk: usize,
+    item: usize,
+}
+
+impl<T> Default for Sorted<T> {
+    fn default() -> Self {
+        Sorted { chunks: VecDeque::new(), len: 0 }
+    }
+}
+
+impl<T> Sorted<T> {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// As [`slice::binary_search_by`].
+    pub(crate) fn search_by(&self, compare: impl Fn(&T) -> Ordering) -> Result<Position, Position> {
+        let Some(last) = self.chunks.back() else { return Err(Position::default()) };
+        let is_before = |chunk: &Vec<T>| chunk.last().is_some_and(|item| compare(item).is_lt());
+        // Most searches are for something new.
+        let is_in_last = last.first().is_some_and(|item| compare(item).is_le());
+        let chunk = if is_in_last { self.chunks.len() - 1 } else { self.chunks.partition_point(is_before) };
+        let position = |item| Position { chunk, item };
+        self.chunks[chunk].binary_search_by(compare).map(position).map_err(position)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.iter_from(Position::default())
+    }
+
+    pub(crate) fn iter_from(&self, at: Position) -> impl Iterator<Item = &T> {
+        self.chunks.range(at.chunk..).flatten().skip(at.item)
+    }
+
+    pub(crate) fn insert_at(&mut self, at: Position, item: T) {
+        self.len += 1;
+        let Some(chunk) = self.chunks.get_mut(at.chunk) else { return self.chunks.push_back(vec![item]) };
+        chunk.insert(at.item, item);
+        if chunk.len() == CHUNK_MAX {
+            let upper = chunk.split_off(CHUNK_MAX / 2);
+            chunk.shrink_to_fit();
+            self.chunks.insert(at.chunk + 1, upper);
+        }
+    }
+
+    pub(crate) fn remove_at(&mut self, at: Position) {
+        self.len -= 1;
+        let chunk = &mut self.chunks[at.chunk];
+        chunk.remove(at.item);
+        if chunk.is_empty() {
+            self.chunks.remove(at.chunk);
+        } else if chunk.len() * 4 < chunk.capacity() {
+            chunk.shrink_to_fit();
+        }
+    }
+}
+
+/// As a set.
+impl<T: Ord> Sorted<T> {
+    pub(crate) fn insert(&mut self, item: T) {
+        if let Err(at) = self.search_by(|one| one.cmp(&item)) {
+            self.insert_at(at, item);
+        }
+    }
+
+    /// Whether it was there.
+    pub(crate) fn remove(&mut self, item: &T) -> bool {
+        self.search_by(|one| one.cmp(item)).map(|at| self.remove_at(at)).is_ok()
+    }
+}
+
+impl<T> Index<Position> for Sorted<T> {
+    type Output = T;
+
+    fn index(&self, at: Position) -> &T {
+        &self.chunks[at.chunk][at.item]
+    }
+}
+
+impl<T> IndexMut<Position> for Sorted<T> {
+    fn index_mut(&mut self, at: Position) -> &mut T {
+        &mut self.chunks[at.chunk][at.item]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::collections::BTreeSet;
+
+    proptest! {
+        /// Runs of numbers come and go, so that chunks are halved and emptied.
+        #[test]
+        fn it_holds_what_a_set_would(runs in prop::collection::vec((any::<bool>(), 0..400_u32, 0..150_u32), 0..20)) {
+            let (mut sorted, mut set) = (Sorted::default(), BTreeSet::new());
+            for (comes, first, count) in runs {
+                let found = sorted.search_by(|one: &u32| one.cmp(&first));
+                prop_assert_eq!(found.ok().map(|at| &sorted[at]), set.get(&first));
+                prop_assert!(sorted.iter_from(found.unwrap_or_else(|at| at)).eq(set.range(first..)));
+                for number in first..first + count {
+                    if comes {
+                        sorted.insert(number);
+                        set.insert(number);
+                    } else {
+                        prop_assert_eq!(sorted.remove(&number), set.remove(&number));
+                    }
+                }
+                prop_assert_eq!(sorted.len(), set.len());
+                prop_assert!(sorted.iter().eq(&set));
+            }
+        }
+    }
+}
