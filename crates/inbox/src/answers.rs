@@ -86,8 +86,8 @@ fn view(inbox: &Inbox, now: ClusterTime) -> Option<SessionView> {
     let (messages, bytes) = inbox.filled();
     (!inbox.has_expired(now)).then(|| SessionView {
         client_id: inbox.client_id.clone(),
-        username: inbox.username.clone(),
-        identity: inbox.identity.to_vec(),
+        username: inbox.login.username().into(),
+        identity: inbox.login.identity().to_vec(),
         session: inbox.session,
         epoch: inbox.epoch,
         node: inbox.node,

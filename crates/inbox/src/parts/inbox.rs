@@ -1,14 +1,14 @@
 //! The inbox of one session, and the slots that hold all of them.
 
-use std::collections::BTreeSet;
-use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use rollcall_types::{ClientId, ClusterTime, Epoch, Incarnation, LogIndex, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::accepted::Accepted;
 use super::backlog::Backlog;
 use super::delivery::Delivery;
+use super::login::Login;
 use super::queue::Queue;
 use super::subscribed::Subscribed;
 use crate::command::Attachment;
@@ -20,8 +20,7 @@ pub(crate) type Slot = u32;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Inbox {
     pub(crate) client_id: ClientId,
-    pub(crate) username: Arc<str>,
-    pub(crate) identity: Box<[u8]>,
+    pub(crate) login: Login,
     pub(crate) session: Epoch,
     /// Of the last connection, like the node and the expiry.
     pub(crate) epoch: Epoch,
@@ -37,7 +36,7 @@ pub(crate) struct Inbox {
     pub(crate) queue: Queue,
     /// Former connections may have sent the messages below this number.
     pub(crate) sent: u64,
-    pub(crate) accepted: BTreeSet<NonZeroU16>,
+    pub(crate) accepted: Accepted,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -62,11 +61,10 @@ impl Connection {
 }
 
 impl Inbox {
-    pub(crate) fn new(client_id: &ClientId, username: &Arc<str>, session: Epoch) -> Inbox {
+    pub(crate) fn new(client_id: &ClientId, login: Login, session: Epoch) -> Inbox {
         Inbox {
             client_id: client_id.clone(),
-            username: username.clone(),
-            identity: Box::default(),
+            login,
             session,
             epoch: session,
             node: NodeId(0),
@@ -77,7 +75,7 @@ impl Inbox {
             subscriptions: Vec::new(),
             queue: Queue::default(),
             sent: 0,
-            accepted: BTreeSet::new(),
+            accepted: Accepted::default(),
         }
     }
 

@@ -1,10 +1,12 @@
 //! What the state is made of. No part knows the whole.
 
+pub(crate) mod accepted;
 pub(crate) mod backlog;
 pub(crate) mod clients;
 pub(crate) mod delivery;
 pub(crate) mod filter_index;
 pub(crate) mod inbox;
+pub(crate) mod login;
 pub(crate) mod needed;
 pub(crate) mod packed;
 pub(crate) mod queue;

@@ -5,6 +5,7 @@ use rollcall_types::{ClientId, Epoch, Incarnation, NodeId, Owner};
 use crate::command::{Attach, Progress};
 use crate::outcome::{Attached, EndedSession, Outcome};
 use crate::parts::inbox::{Connection, Inbox, Slot};
+use crate::parts::login::Login;
 use crate::parts::subscribed::Subscribed;
 use crate::parts::window::Window;
 use crate::state::InboxState;
@@ -21,7 +22,7 @@ impl InboxState {
             return None;
         }
         let resumes = |inbox: &Inbox| {
-            (inbox.session, &inbox.username) == (attach.session, &attach.username)
+            (inbox.session, inbox.login.username()) == (attach.session, &*attach.username)
                 && !inbox.has_expired(self.stored.time)
                 && inbox.set_aside().is_none()
         };
@@ -31,7 +32,8 @@ impl InboxState {
             None if self.has_room_for_inbox() => (None, None),
             None => return Some(Outcome::Full),
         };
-        let slot = kept.unwrap_or_else(|| self.begin(Inbox::new(&attach.client_id, &attach.username, attach.session)));
+        let login = || Login::new(&attach.username, &attach.identity);
+        let slot = kept.unwrap_or_else(|| self.begin(Inbox::new(&attach.client_id, login(), attach.session)));
         self.unwatch(slot);
         let inbox = self.stored.inboxes.get_mut(slot)?;
         if let Some(former) = &inbox.connection {
@@ -45,7 +47,9 @@ impl InboxState {
         inbox.sent = inbox.sent_at_most();
         inbox.queue.open();
         (inbox.epoch, inbox.node, inbox.expiry_s) = (attach.epoch, owner.node, attach.expiry_s);
-        inbox.identity = attach.identity.as_slice().into();
+        if inbox.login.identity() != attach.identity {
+            inbox.login = login();
+        }
         self.stored.last_attachment.0 += 1;
         self.attachments.insert(self.stored.last_attachment, slot);
         inbox.connection = Some(Box::new(Connection {
@@ -69,7 +73,7 @@ impl InboxState {
             first: inbox.queue.first(),
             sent: inbox.sent,
             next: inbox.queue.next(),
-            accepted: inbox.accepted.iter().copied().collect(),
+            accepted: inbox.accepted.iter().collect(),
             ended,
         })))
     }
@@ -112,6 +116,7 @@ impl InboxState {
             return self.end(slot);
         }
         inbox.queue.pack();
+        inbox.accepted.shrink();
         self.watch(slot);
         None
     }
@@ -151,7 +156,7 @@ impl InboxState {
         }
         inbox.set_aside().is_none().then(|| EndedSession {
             client_id: inbox.client_id.clone(),
-            username: inbox.username.clone(),
+            username: inbox.login.username().into(),
             epoch: inbox.epoch,
             subscriptions: inbox.subscriptions.len() as u32,
         })

@@ -6,6 +6,7 @@ use crate::command::{Import, Restore, RestoredSession};
 use crate::outcome::Outcome;
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::inbox::{Inbox, Slot};
+use crate::parts::login::Login;
 use crate::query::Place;
 use crate::state::InboxState;
 
@@ -27,7 +28,9 @@ impl InboxState {
             inbox.queue.push(delivery);
         }
         inbox.sent = inbox.sent.max(import.sent);
-        inbox.accepted.extend(&import.accepted);
+        for packet_id in &import.accepted {
+            inbox.accepted.insert(*packet_id);
+        }
         if !import.is_last {
             return Some(Outcome::Done);
         }
@@ -67,12 +70,11 @@ impl InboxState {
             return;
         }
         let slot = self.begin(Inbox {
-            identity: session.identity.as_slice().into(),
             epoch: session.epoch,
             node: session.node,
             expiry_s: session.expiry_s,
             ends_at: self.stored.time.plus_ms(session.expires_in_ms),
-            ..Inbox::new(&session.client_id, &session.username, Epoch(0))
+            ..Inbox::new(&session.client_id, Login::new(&session.username, &session.identity), Epoch(0))
         });
         self.watch(slot);
         self.subscribe(slot, &session.subscriptions);

@@ -28,7 +28,7 @@ impl InboxState {
             self.needed.hold(&Delivery::received(received.number));
         }
         for packet_id in &line.released {
-            inbox.accepted.remove(packet_id);
+            inbox.accepted.remove(*packet_id);
         }
         if inbox.filled() != before {
             inbox.connection.as_mut()?.moved_at = self.stored.time;

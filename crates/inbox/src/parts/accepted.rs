@@ -1,0 +1,46 @@
+//! Identifiers of a client's own QoS 2 messages that await PUBREL. Few sessions have any, and the others pay a pointer.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU16;
+
+use serde::{Deserialize, Serialize, Serializer};
+
+type PacketIds = BTreeSet<NonZeroU16>;
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(from = "PacketIds")]
+pub(crate) struct Accepted(Option<Box<PacketIds>>);
+
+impl Accepted {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = NonZeroU16> {
+        self.0.iter().flat_map(|ids| ids.iter().copied())
+    }
+
+    /// Whether it is new.
+    pub(crate) fn insert(&mut self, packet_id: NonZeroU16) -> bool {
+        self.0.get_or_insert_default().insert(packet_id)
+    }
+
+    /// The room stays for the next message.
+    pub(crate) fn remove(&mut self, packet_id: NonZeroU16) {
+        if let Some(ids) = &mut self.0 {
+            ids.remove(&packet_id);
+        }
+    }
+
+    pub(crate) fn shrink(&mut self) {
+        self.0.take_if(|ids| ids.is_empty());
+    }
+}
+
+impl From<PacketIds> for Accepted {
+    fn from(ids: PacketIds) -> Accepted {
+        Accepted((!ids.is_empty()).then(|| Box::new(ids)))
+    }
+}
+
+impl Serialize for Accepted {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.as_deref().unwrap_or(&PacketIds::new()).serialize(serializer)
+    }
+}
