@@ -10,6 +10,9 @@ use crate::command::Direct;
 use crate::contents::counted_bytes;
 use crate::query::{Item, Place};
 
+/// So many of the latest labels are searched for equal ones.
+const LABELS_SEARCHED: usize = 16;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Delivery {
     pub(crate) number: u64,
@@ -36,6 +39,24 @@ impl Labels {
     pub(crate) fn of(subscription_ids: &[NonZeroU32], shared: Option<&Arc<str>>) -> Option<Arc<Labels>> {
         (!subscription_ids.is_empty() || shared.is_some())
             .then(|| Arc::new(Labels { subscription_ids: subscription_ids.to_vec(), shared: shared.cloned() }))
+    }
+}
+
+/// Gives labels a number, counting from 1.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct LabelList(Vec<Arc<Labels>>);
+
+impl LabelList {
+    pub(crate) fn number_of(&mut self, labels: &Arc<Labels>) -> u64 {
+        let from_end = self.0.iter().rev().take(LABELS_SEARCHED).position(|known| known == labels);
+        if from_end.is_none() {
+            self.0.push(labels.clone());
+        }
+        (self.0.len() - from_end.unwrap_or(0)) as u64
+    }
+
+    pub(crate) fn get(&self, number: u64) -> Option<Arc<Labels>> {
+        self.0.get((number as usize).checked_sub(1)?).cloned()
     }
 }
 

@@ -2,8 +2,10 @@
 
 pub(crate) mod accepted;
 pub(crate) mod backlog;
+pub(crate) mod bits;
 pub(crate) mod clients;
 pub(crate) mod delivery;
+pub(crate) mod dense;
 pub(crate) mod filter_index;
 pub(crate) mod inbox;
 pub(crate) mod login;

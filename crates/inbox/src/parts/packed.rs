@@ -1,38 +1,30 @@
-//! Deliveries in a few bytes each. This is also how a snapshot stores them.
+//! Deliveries as a snapshot stores them, in a few bytes each.
 //!
 //! A delivery is six numbers and two flags. Its first byte has the flags, and a bit for each number that differs from that
 //! of the delivery before. The differences follow as zigzag varints.
 
 use std::num::NonZeroU64;
-use std::sync::Arc;
 
 use rollcall_types::LogIndex;
 use serde::{Deserialize, Serialize};
 
-use super::delivery::{Delivery, Labels};
+use super::bits::{unzigzag, zigzag};
+use super::delivery::{Delivery, LabelList};
 
 const EXACTLY_ONCE: u8 = 1 << 6;
 const RETAIN: u8 = 1 << 7;
-/// The first byte, and six varints.
-const DELIVERY_BYTES_MAX: usize = 61;
-/// So many of the latest labels are searched for equal ones.
-const LABELS_SEARCHED: usize = 16;
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Packed {
     bytes: Vec<u8>,
-    labels: Vec<Arc<Labels>>,
+    labels: LabelList,
     /// The numbers of the last delivery.
     last: [u64; 6],
     len: usize,
 }
 
 impl Packed {
-    pub(crate) fn len(&self) -> usize {
-        self.len
-    }
-
-    pub(crate) fn push(&mut self, delivery: &Delivery) {
+    fn push(&mut self, delivery: &Delivery) {
         let numbers = [
             // Stays the same while no number is missing.
             delivery.number.wrapping_sub(self.len as u64),
@@ -40,36 +32,20 @@ impl Packed {
             delivery.ordinal.into(),
             delivery.bytes.into(),
             delivery.expires_at.map_or(0, NonZeroU64::get),
-            delivery.labels.as_ref().map_or(0, |labels| self.number_of(labels) as u64),
+            delivery.labels.as_ref().map_or(0, |labels| self.labels.number_of(labels)),
         ];
-        let (mut record, mut length) = ([0; DELIVERY_BYTES_MAX], 1);
-        record[0] = if delivery.exactly_once { EXACTLY_ONCE } else { 0 } | if delivery.retain { RETAIN } else { 0 };
-        for (bit, (number, last)) in numbers.iter().zip(self.last).enumerate() {
-            let difference = number.wrapping_sub(last).cast_signed();
-            let mut rest = ((difference << 1) ^ (difference >> 63)).cast_unsigned();
-            record[0] |= u8::from(rest != 0) << bit;
+        let first = self.bytes.len();
+        self.bytes.push(if delivery.exactly_once { EXACTLY_ONCE } else { 0 } | if delivery.retain { RETAIN } else { 0 });
+        for (bit, (number, last)) in numbers.into_iter().zip(self.last).enumerate() {
+            let mut rest = zigzag(last, number);
+            self.bytes[first] |= u8::from(rest != 0) << bit;
             while rest != 0 {
-                record[length] = (rest & 0x7f) as u8 | u8::from(rest > 0x7f) << 7;
-                length += 1;
+                self.bytes.push((rest & 0x7f) as u8 | u8::from(rest > 0x7f) << 7);
                 rest >>= 7;
             }
         }
-        if self.bytes.capacity() - self.bytes.len() < length {
-            // Doubling would leave a quarter of all memory unused.
-            self.bytes.reserve_exact(DELIVERY_BYTES_MAX.max(self.bytes.len() / 8));
-        }
-        self.bytes.extend_from_slice(&record[..length]);
         self.last = numbers;
         self.len += 1;
-    }
-
-    /// Counts from 1.
-    fn number_of(&mut self, labels: &Arc<Labels>) -> usize {
-        let from_end = self.labels.iter().rev().take(LABELS_SEARCHED).position(|known| known == labels);
-        if from_end.is_none() {
-            self.labels.push(labels.clone());
-        }
-        self.labels.len() - from_end.unwrap_or(0)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = Delivery> {
@@ -78,8 +54,7 @@ impl Packed {
             let first = rest.next()?;
             for (bit, number) in numbers.iter_mut().enumerate() {
                 if first & (1 << bit) != 0 {
-                    let zigzag = varint(&mut rest)?;
-                    *number = number.wrapping_add((zigzag >> 1) ^ (zigzag & 1).wrapping_neg());
+                    *number = unzigzag(*number, varint(&mut rest)?);
                 }
             }
             let [number, index, ordinal, bytes, expires_at, labels] = numbers;
@@ -91,16 +66,16 @@ impl Packed {
                 expires_at: NonZeroU64::new(expires_at),
                 exactly_once: first & EXACTLY_ONCE != 0,
                 retain: first & RETAIN != 0,
-                labels: (labels as usize).checked_sub(1).and_then(|at| self.labels.get(at)).cloned(),
+                labels: self.labels.get(labels),
             })
         })
     }
 }
 
-impl<'a> FromIterator<&'a Delivery> for Packed {
-    fn from_iter<I: IntoIterator<Item = &'a Delivery>>(deliveries: I) -> Packed {
+impl FromIterator<Delivery> for Packed {
+    fn from_iter<I: IntoIterator<Item = Delivery>>(deliveries: I) -> Packed {
         let mut packed = Packed::default();
-        deliveries.into_iter().for_each(|delivery| packed.push(delivery));
+        deliveries.into_iter().for_each(|delivery| packed.push(&delivery));
         packed
     }
 }
@@ -118,12 +93,13 @@ fn varint(bytes: &mut impl Iterator<Item = u8>) -> Option<u64> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+    use crate::parts::delivery::Labels;
     use proptest::prelude::*;
     use std::num::NonZeroU32;
 
-    fn delivery() -> impl Strategy<Value = Delivery> {
+    pub(crate) fn delivery() -> impl Strategy<Value = Delivery> {
         let number = prop_oneof![0..3_u64, 0..300_u64, any::<u64>(), Just(u64::MAX), Just(1 << 63)];
         (prop::array::uniform5(number), any::<[bool; 2]>(), 0..40_u32).prop_map(|(numbers, flags, id)| Delivery {
             number: numbers[0],
@@ -140,7 +116,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_deliveries_come_out_as_they_went_in(deliveries in prop::collection::vec(delivery(), 0..60)) {
-            let packed: Packed = deliveries.iter().collect();
+            let packed: Packed = deliveries.iter().cloned().collect();
             prop_assert_eq!(packed.iter().collect::<Vec<_>>(), deliveries);
         }
     }

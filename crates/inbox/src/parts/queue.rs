@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::delivery::Delivery;
+use super::dense::Dense;
 use super::packed::Packed;
 
 /// An emptied queue keeps room for so many, so that a burst costs an idle session little.
@@ -20,14 +21,14 @@ pub(crate) struct Queue {
 #[derive(Clone, Debug)]
 enum Form {
     Open(VecDeque<Delivery>),
-    Packed(Packed),
+    Dense(Dense),
 }
 
 impl Queue {
     pub(crate) fn len(&self) -> u64 {
         match &self.form {
             Form::Open(open) => open.len() as u64,
-            Form::Packed(packed) => packed.len() as u64,
+            Form::Dense(dense) => dense.len() as u64,
         }
     }
 
@@ -49,11 +50,17 @@ impl Queue {
     }
 
     pub(crate) fn iter_from(&self, number: u64) -> impl Iterator<Item = Delivery> {
-        let (open, packed) = match &self.form {
-            Form::Open(open) => (Some(open.range(open.partition_point(|one| one.number < number)..).cloned()), None),
-            Form::Packed(packed) => (None, Some(packed.iter().skip_while(move |one| one.number < number))),
-        };
-        open.into_iter().flatten().chain(packed.into_iter().flatten())
+        match &self.form {
+            Form::Open(open) => Either::Open(open.range(open.partition_point(|one| one.number < number)..).cloned()),
+            Form::Dense(dense) => Either::Dense(dense.iter().skip_while(move |one| one.number < number)),
+        }
+    }
+
+    /// Those that expire or have labels. Most packed queues have none, and are not read.
+    pub(crate) fn iter_rare(&self) -> impl Iterator<Item = Delivery> {
+        let is_plain = matches!(&self.form, Form::Dense(dense) if dense.is_plain());
+        let all = (!is_plain).then(|| self.iter_from(0)).into_iter().flatten();
+        all.filter(|one| one.expires_at.is_some() || one.labels.is_some())
     }
 
     /// Appends under the next number.
@@ -63,21 +70,21 @@ impl Queue {
         self.bytes += u64::from(delivery.bytes);
         match &mut self.form {
             Form::Open(open) => open.push_back(delivery),
-            Form::Packed(packed) => packed.push(&delivery),
+            Form::Dense(dense) => dense.push(&delivery),
         }
     }
 
     pub(crate) fn open(&mut self) {
-        if let Form::Packed(packed) = &self.form {
-            let mut open = VecDeque::with_capacity(packed.len());
-            open.extend(packed.iter());
+        if let Form::Dense(dense) = &self.form {
+            let mut open = VecDeque::with_capacity(dense.len());
+            open.extend(dense.iter());
             self.form = Form::Open(open);
         }
     }
 
     pub(crate) fn pack(&mut self) {
-        if let Form::Open(open) = &self.form {
-            self.form = Form::Packed(open.iter().collect());
+        if let Form::Open(open) = &mut self.form {
+            self.form = Form::Dense(open.drain(..).collect());
         }
     }
 
@@ -114,28 +121,52 @@ impl Queue {
     pub(crate) fn extract(&mut self, goes: impl FnMut(&Delivery) -> bool) -> Vec<Delivery> {
         let (taken, kept): (Vec<_>, Vec<_>) = self.iter_from(0).partition(goes);
         self.bytes = kept.iter().map(|one| u64::from(one.bytes)).sum();
-        self.form = Form::Packed(kept.iter().collect());
+        self.form = Form::Dense(kept.into_iter().collect());
         taken
+    }
+}
+
+/// The iterator of one form or the other. Unlike a chain of both it tells a reader how much room its page needs.
+enum Either<O, D> {
+    Open(O),
+    Dense(D),
+}
+
+impl<O: Iterator<Item = Delivery>, D: Iterator<Item = Delivery>> Iterator for Either<O, D> {
+    type Item = Delivery;
+
+    fn next(&mut self) -> Option<Delivery> {
+        match self {
+            Either::Open(open) => open.next(),
+            Either::Dense(dense) => dense.next(),
+        }
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        match self {
+            Either::Open(open) => open.size_hint(),
+            Either::Dense(dense) => dense.size_hint(),
+        }
     }
 }
 
 impl Default for Form {
     fn default() -> Form {
-        Form::Packed(Packed::default())
+        Form::Dense(Dense::default())
     }
 }
 
 impl Serialize for Form {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Form::Open(open) => open.iter().collect::<Packed>().serialize(serializer),
-            Form::Packed(packed) => packed.serialize(serializer),
+            Form::Open(open) => open.iter().cloned().collect::<Packed>().serialize(serializer),
+            Form::Dense(dense) => dense.iter().collect::<Packed>().serialize(serializer),
         }
     }
 }
 
 impl<'de> Deserialize<'de> for Form {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Form, D::Error> {
-        Packed::deserialize(deserializer).map(Form::Packed)
+        Packed::deserialize(deserializer).map(|packed| Form::Dense(packed.iter().collect()))
     }
 }

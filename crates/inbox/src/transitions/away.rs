@@ -51,7 +51,7 @@ impl InboxState {
     pub(crate) fn watch(&mut self, slot: Slot) {
         let Some(inbox) = self.stored.inboxes.get_mut(slot).filter(|inbox| inbox.connection.is_none()) else { return };
         inbox.due_at = inbox.ends_at;
-        for delivery in inbox.queue.iter_from(0).filter(|one| !one.must_stay(inbox.sent)) {
+        for delivery in inbox.queue.iter_rare().filter(|one| !one.must_stay(inbox.sent)) {
             inbox.due_at = swept_at(&delivery).map_or(inbox.due_at, |at| at.min(inbox.due_at));
             if let Some(filter) = delivery.shared() {
                 self.stranded.entry(filter.clone()).or_default().insert(slot);
@@ -65,7 +65,7 @@ impl InboxState {
         if !self.due.remove(&(inbox.due_at, slot)) || self.stranded.is_empty() {
             return;
         }
-        for delivery in inbox.queue.iter_from(0) {
+        for delivery in inbox.queue.iter_rare() {
             if let Some(filter) = delivery.shared()
                 && let Some(slots) = self.stranded.get_mut(filter)
                 && slots.remove(&slot)

@@ -1,0 +1,130 @@
+//! A row of bits, and numbers in it that take about as many bits as they have.
+//!
+//! A number is written against the [`Width`] that is expected of it: a 0 for each bit that it is wider, a 1, and its
+//! bits. Of a wider number the highest bit is known, and is left out.
+
+/// Lowest bit first. All bits behind the end are 0.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Bits {
+    words: Box<[u64]>,
+    len: usize,
+}
+
+/// How many bits the next number of a series is expected to have; below 64. Writer and reader learn it alike.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Width(u8);
+
+impl Width {
+    fn learn(&mut self, width: u32) {
+        self.0 = self.0.midpoint(width as u8);
+    }
+}
+
+fn lowest(count: u32, bits: u64) -> u64 {
+    bits & !u64::MAX.unbounded_shl(count)
+}
+
+impl Bits {
+    /// `bits` has none set beyond the lowest `count`.
+    pub(crate) fn push(&mut self, count: u32, bits: u64) {
+        let (word, offset) = (self.len / 64, (self.len % 64) as u32);
+        self.len += count as usize;
+        if self.len > self.words.len() * 64 {
+            self.grow();
+        }
+        self.words[word] |= bits << offset;
+        if offset + count > 64 {
+            self.words[word + 1] = bits >> (64 - offset);
+        }
+    }
+
+    pub(crate) fn push_number(&mut self, expected: &mut Width, number: u64) {
+        let width = u64::BITS - number.leading_zeros();
+        self.len += width.saturating_sub(expected.0.into()) as usize;
+        let written = width.saturating_sub(1).max(expected.0.into());
+        self.push(written + 1, lowest(written, number) << 1 | 1);
+        expected.learn(width);
+    }
+
+    /// A small difference takes few bits, whichever its sign.
+    pub(crate) fn push_near(&mut self, expected: &mut Width, guess: u64, number: u64) {
+        self.push_number(expected, zigzag(guess, number));
+    }
+
+    /// Doubling would leave a quarter of all memory unused. An odd count fills a block of the allocator, beside its header.
+    #[cold]
+    fn grow(&mut self) {
+        let count = (self.len.div_ceil(64) + self.words.len() / 16).max(3) | 1;
+        let mut words = std::mem::take(&mut self.words).into_vec();
+        words.reserve_exact(count - words.len());
+        words.resize(count, 0);
+        self.words = words.into();
+    }
+
+    pub(crate) fn reader(&self) -> Reader<'_> {
+        Reader { words: &self.words, at: 0 }
+    }
+}
+
+/// Takes what was pushed, in the same order.
+pub(crate) struct Reader<'a> {
+    words: &'a [u64],
+    at: usize,
+}
+
+impl Reader<'_> {
+    pub(crate) fn take(&mut self, count: u32) -> u64 {
+        let bits = lowest(count, self.peek());
+        self.at += count as usize;
+        bits
+    }
+
+    pub(crate) fn take_number(&mut self, expected: &mut Width) -> u64 {
+        let wider = self.peek().trailing_zeros();
+        self.at += wider as usize + 1;
+        let written = u32::from(expected.0) + wider.saturating_sub(1);
+        let number = self.take(written) | u64::from(wider > 0) << written;
+        expected.learn(u64::BITS - number.leading_zeros());
+        number
+    }
+
+    pub(crate) fn take_near(&mut self, expected: &mut Width, guess: u64) -> u64 {
+        unzigzag(guess, self.take_number(expected))
+    }
+
+    fn peek(&self) -> u64 {
+        let word = |at: usize| u128::from(self.words.get(at).copied().unwrap_or(0));
+        ((word(self.at / 64 + 1) << 64 | word(self.at / 64)) >> (self.at % 64)) as u64
+    }
+}
+
+/// The difference, with its sign in the lowest bit.
+pub(super) fn zigzag(from: u64, to: u64) -> u64 {
+    let difference = to.wrapping_sub(from).cast_signed();
+    ((difference << 1) ^ (difference >> 63)).cast_unsigned()
+}
+
+pub(super) fn unzigzag(from: u64, zigzag: u64) -> u64 {
+    from.wrapping_add((zigzag >> 1) ^ (zigzag & 1).wrapping_neg())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn numbers_of_any_width_come_out_as_they_went_in(
+            numbers in prop::collection::vec((any::<u64>(), prop_oneof![Just(0), Just(64), 0..=64_u32]), 0..200),
+        ) {
+            let numbers: Vec<_> = numbers.into_iter().map(|(bits, count)| lowest(count, bits)).collect();
+            let (mut bits, mut width) = (Bits::default(), Width::default());
+            numbers.iter().for_each(|number| bits.push_number(&mut width, *number));
+            let (mut reader, mut width) = (bits.reader(), Width::default());
+            for number in numbers {
+                prop_assert_eq!(reader.take_number(&mut width), number);
+            }
+        }
+    }
+}
