@@ -35,11 +35,11 @@ impl<T> Sorted<T> {
 
     /// As [`slice::binary_search_by`].
     pub(crate) fn search_by(&self, compare: impl Fn(&T) -> Ordering) -> Result<Position, Position> {
-        let Some(last) = self.chunks.back() else { return Err(Position::default()) };
+        let Some(last) = self.chunks.len().checked_sub(1) else { return Err(Position::default()) };
         let is_before = |chunk: &Vec<T>| chunk.last().is_some_and(|item| compare(item).is_lt());
         // Most searches are for something new.
-        let is_in_last = last.first().is_some_and(|item| compare(item).is_le());
-        let chunk = if is_in_last { self.chunks.len() - 1 } else { self.chunks.partition_point(is_before) };
+        let is_in_last = self.chunks[last].first().is_some_and(|item| compare(item).is_le());
+        let chunk = if is_in_last { last } else { self.chunks.partition_point(is_before).min(last) };
         let position = |item| Position { chunk, item };
         self.chunks[chunk].binary_search_by(compare).map(position).map_err(position)
     }
