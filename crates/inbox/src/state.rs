@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::command::{Attachment, Batch, Command, Housekeeping, InboxLimits, Operation, Step};
 use crate::outcome::{Outcome, StepOutcome};
 use crate::parts::clients::Clients;
-use crate::parts::filter_index::FilterIndex;
+use crate::parts::filter_index::{FilterIndex, Options};
 use crate::parts::inbox::{Inbox, Slot};
 use crate::parts::needed::Needed;
 use crate::parts::sorted::Sorted;
@@ -40,6 +40,8 @@ pub struct InboxState {
     pub(crate) woken: BTreeMap<NodeId, Window<Attachment>>,
     pub(crate) route_window: Window<Route>,
     pub(crate) route_window_bytes: usize,
+    /// Empty between messages: room for the matches of the next, which saves allocating it.
+    pub(crate) matches: Vec<(Slot, Options)>,
 }
 
 impl InboxState {

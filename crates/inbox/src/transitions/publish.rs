@@ -12,6 +12,9 @@ use crate::parts::inbox::Slot;
 use crate::query::Place;
 use crate::state::InboxState;
 
+/// Room for more matches is given back after the message.
+const MATCHES_KEPT: usize = 1024;
+
 impl InboxState {
     pub(crate) fn publish(&mut self, publish: &Publish, place: Place) -> Option<Outcome> {
         if let Some((client_id, epoch)) = &publish.publisher
@@ -85,7 +88,9 @@ impl InboxState {
         };
         let mut queued = Queued::default();
         if to.plain {
-            for (slot, options) in self.matches(publish) {
+            let mut matches = std::mem::take(&mut self.matches);
+            self.find_matches(publish, &mut matches);
+            for (slot, options) in matches.drain(..) {
                 if message.retain && options.is_copying {
                     self.cross_out(slot, &message.topic);
                 }
@@ -93,6 +98,8 @@ impl InboxState {
                     self.offer(slot, delivery, message, *id, &mut queued);
                 }
             }
+            matches.shrink_to(MATCHES_KEPT);
+            self.matches = matches;
         }
         for filter in &to.shared {
             let member = self.choose(filter, to.choice, &published);
@@ -105,12 +112,11 @@ impl InboxState {
     }
 
     /// Each inbox once, with its matching subscriptions merged. Nothing in it depends on the order of the table.
-    fn matches(&self, publish: &Publish) -> Vec<(Slot, Options)> {
+    fn find_matches(&self, publish: &Publish, matches: &mut Vec<(Slot, Options)>) {
         let is_publisher = |slot: Slot| {
             let both = publish.publisher.as_ref().zip(self.stored.inboxes.get(slot));
             both.is_some_and(|((client_id, _), inbox)| *client_id == inbox.client_id)
         };
-        let mut matches = Vec::new();
         self.filters.plain.for_each_match(&publish.message.topic, |slot, options| {
             if !(options.no_local && is_publisher(*slot)) {
                 matches.push((*slot, options.clone()));
@@ -126,7 +132,6 @@ impl InboxState {
             }
             slot == kept_slot
         });
-        matches
     }
 }
 
