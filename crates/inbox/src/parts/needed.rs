@@ -18,8 +18,9 @@ pub(crate) struct Needed {
     bytes: u64,
 }
 
-/// 128 neighbours in one entry.
-#[derive(Clone, Debug)]
+/// 128 neighbours in one entry. The alignment of its bits would add 8 bytes of padding.
+#[derive(Clone, Copy, Debug)]
+#[repr(Rust, packed(8))]
 struct Block {
     first: Place,
     bits: u128,
@@ -101,7 +102,7 @@ impl Needed {
 
     pub(crate) fn ordinals(&self, index: LogIndex) -> Vec<u32> {
         let mut ordinals = Vec::new();
-        for Block { first, bits, .. } in self.blocks_from(index).take_while(|block| block.first.index == index) {
+        for &Block { first, bits, .. } in self.blocks_from(index).take_while(|block| block.first.index == index) {
             ordinals.extend((0..u128::BITS).filter(|bit| bits & (1 << bit) != 0).map(|bit| first.ordinal + bit));
         }
         ordinals
@@ -113,5 +114,38 @@ impl Needed {
 
     fn search(&self, first: Place) -> Result<Position, Position> {
         self.blocks.search_by(|block| block.first.cmp(&first))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::collections::BTreeSet;
+
+    proptest! {
+        #[test]
+        fn a_message_is_needed_until_its_last_delivery_goes(
+            places in prop::collection::vec((0..40_u64, prop_oneof![126..130_u32, 0..400_u32]), 0..300),
+            released in 0..300_usize,
+        ) {
+            let delivery = |&(index, ordinal): &(u64, u32)| {
+                Delivery { index: LogIndex(index), ordinal, bytes: ordinal + 1, ..Delivery::default() }
+            };
+            let mut needed = Needed::default();
+            places.iter().for_each(|place| needed.hold(&delivery(place)));
+            places.iter().take(released).for_each(|place| needed.release(&delivery(place)));
+
+            let mut left = BTreeMap::<LogIndex, BTreeSet<u32>>::new();
+            for (index, ordinal) in places.into_iter().skip(released) {
+                left.entry(LogIndex(index)).or_default().insert(ordinal);
+            }
+            for (index, ordinals) in &left {
+                let bytes = ordinals.iter().map(|ordinal| u64::from(ordinal + 1)).sum();
+                prop_assert_eq!(needed.entries(*index, 1), [(*index, bytes)]);
+                prop_assert!(needed.ordinals(*index).iter().eq(ordinals));
+            }
+            prop_assert_eq!(needed.entries(LogIndex(0), usize::MAX).len(), left.len());
+        }
     }
 }

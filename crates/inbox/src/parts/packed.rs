@@ -35,7 +35,8 @@ impl Packed {
             delivery.labels.as_ref().map_or(0, |labels| self.labels.number_of(labels)),
         ];
         let first = self.bytes.len();
-        self.bytes.push(if delivery.exactly_once { EXACTLY_ONCE } else { 0 } | if delivery.retain { RETAIN } else { 0 });
+        self.bytes
+            .push(if delivery.exactly_once { EXACTLY_ONCE } else { 0 } | if delivery.retain { RETAIN } else { 0 });
         for (bit, (number, last)) in numbers.into_iter().zip(self.last).enumerate() {
             let mut rest = zigzag(last, number);
             self.bytes[first] |= u8::from(rest != 0) << bit;
