@@ -32,7 +32,7 @@ pub(crate) struct Inbox {
     /// While the client is away: when the session or a message expires next.
     pub(crate) due_at: ClusterTime,
     /// In the order of their filters.
-    pub(crate) subscriptions: Vec<Subscribed>,
+    pub(crate) subscriptions: Box<[Subscribed]>,
     pub(crate) queue: Queue,
     /// Former connections may have sent the messages below this number.
     pub(crate) sent: u64,
@@ -72,7 +72,7 @@ impl Inbox {
             connection: None,
             ends_at: ClusterTime(0),
             due_at: ClusterTime(0),
-            subscriptions: Vec::new(),
+            subscriptions: Box::default(),
             queue: Queue::default(),
             sent: 0,
             accepted: Accepted::default(),
@@ -115,6 +115,20 @@ impl Inbox {
     /// Where the subscription is, or where it belongs.
     pub(crate) fn position_of(&self, filter: &str) -> Result<usize, usize> {
         self.subscriptions.binary_search_by(|one| (*one.filter).cmp(filter))
+    }
+
+    pub(crate) fn insert_subscription(&mut self, at: usize, new: Subscribed) {
+        let mut all = std::mem::take(&mut self.subscriptions).into_vec();
+        all.reserve_exact(1);
+        all.insert(at, new);
+        self.subscriptions = all.into();
+    }
+
+    pub(crate) fn remove_subscription(&mut self, at: usize) -> Subscribed {
+        let mut all = std::mem::take(&mut self.subscriptions).into_vec();
+        let old = all.remove(at);
+        self.subscriptions = all.into();
+        old
     }
 }
 

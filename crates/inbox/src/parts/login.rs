@@ -1,25 +1,41 @@
-//! Whose a session is: the username and the identity, in one allocation.
+//! Whose a session is: the username and the identity, as one row of bytes.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// No UTF-8 has this byte, so the first one ends the username.
 const SEPARATOR: u8 = 0xff;
+/// So many lie in place, as those of a short client id do.
+const SHORT_BYTES_MAX: usize = 22;
 
-/// Stored as the username, then the identity.
+/// Stored as the username, then the identity. Not shared between sessions, since an identity has the client's address.
 #[derive(Clone, Debug)]
-pub(crate) struct Login(Box<[u8]>);
+pub(crate) enum Login {
+    Short(u8, [u8; SHORT_BYTES_MAX]),
+    Long(Box<[u8]>),
+}
 
 impl Login {
     pub(crate) fn new(username: &str, identity: &[u8]) -> Login {
-        Login([username.as_bytes(), &[SEPARATOR], identity].concat().into())
+        let bytes = [username.as_bytes(), &[SEPARATOR], identity].concat();
+        let mut short = [0; SHORT_BYTES_MAX];
+        let Some(used) = short.get_mut(..bytes.len()) else { return Login::Long(bytes.into()) };
+        used.copy_from_slice(&bytes);
+        Login::Short(bytes.len() as u8, short)
     }
 
     pub(crate) fn username(&self) -> &str {
-        self.0.utf8_chunks().next().map_or("", |text| text.valid())
+        self.bytes().utf8_chunks().next().map_or("", |text| text.valid())
     }
 
     pub(crate) fn identity(&self) -> &[u8] {
-        self.0.get(self.username().len() + 1..).unwrap_or_default()
+        &self.bytes()[self.username().len() + 1..]
+    }
+
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Login::Short(len, bytes) => &bytes[..usize::from(*len)],
+            Login::Long(bytes) => bytes,
+        }
     }
 }
 
@@ -43,7 +59,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_username_and_identity_stay_apart(username: String, identity: Vec<u8>) {
+        fn any_username_and_identity_stay_apart(
+            username in ".{0,8}",
+            identity in prop::collection::vec(prop_oneof![Just(SEPARATOR), any::<u8>()], 0..30),
+        ) {
             let bytes = encode(&Login::new(&username, &identity));
             prop_assert_eq!(&bytes, &encode(&(&username, &identity)));
             let login: Login = decode(&bytes);

@@ -12,10 +12,6 @@ impl InboxState {
     pub(crate) fn subscribe(&mut self, slot: Slot, subscriptions: &[Subscription]) -> Option<Outcome> {
         let inbox = self.stored.inboxes.get_mut(slot)?;
         let away_from = inbox.away_from();
-        if inbox.subscriptions.is_empty() {
-            // Most sessions subscribe once.
-            inbox.subscriptions.reserve_exact(subscriptions.len());
-        }
         for mut new in subscriptions.iter().map(Subscribed::new) {
             self.filters.intern(&mut new.filter);
             match inbox.position_of(&new.filter) {
@@ -28,7 +24,7 @@ impl InboxState {
                 }
                 Err(at) => {
                     self.filters.replace(slot, None, Some((&new, away_from)));
-                    inbox.subscriptions.insert(at, new);
+                    inbox.insert_subscription(at, new);
                 }
             }
         }
@@ -41,7 +37,7 @@ impl InboxState {
         let inbox = self.stored.inboxes.get_mut(slot)?;
         for filter in filters {
             let Ok(at) = inbox.position_of(filter.as_ref()) else { continue };
-            let old = inbox.subscriptions.remove(at);
+            let old = inbox.remove_subscription(at);
             self.crossed_out -= old.crossed_out();
             self.filters.replace(slot, Some((&old, inbox.away_from())), None);
         }
