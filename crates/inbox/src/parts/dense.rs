@@ -1,7 +1,7 @@
 //! The deliveries of a client that is away, in two to four bytes each. Only memory has this form.
 //!
-//! A delivery begins with a bit that says whether its flags differ from those before, and if so with the flags. Its
-//! numbers follow, most of them as the difference from a guess that the deliveries before allow.
+//! A delivery begins with its ordinal, counted from 1. A 0 before that announces flags, which hold until the next such 0.
+//! The other numbers follow, most of them as the difference from a guess that the deliveries before allow.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -18,6 +18,8 @@ const SKIPS: u8 = 1 << 2;
 const EXPIRES: u8 = 1 << 3;
 const LABELLED: u8 = 1 << 4;
 const FLAG_BITS: u32 = 5;
+/// In the place of an ordinal.
+const FLAGS_FOLLOW: u64 = 0;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dense {
@@ -69,17 +71,16 @@ impl Dense {
     pub(crate) fn push(&mut self, delivery: &Delivery) {
         let Dense { bits, trail, rare } = self;
         let flags = trail.flags_of(delivery);
-        if flags == trail.flags {
-            bits.push(1, 0);
-        } else {
-            bits.push(1 + FLAG_BITS, u64::from(flags) << 1 | 1);
+        if flags != trail.flags {
+            bits.push_number(&mut trail.ordinal_width, FLAGS_FOLLOW);
+            bits.push(FLAG_BITS, flags.into());
         }
+        bits.push_number(&mut trail.ordinal_width, u64::from(delivery.ordinal) + 1);
         if flags & SKIPS != 0 {
             bits.push_number(&mut Width::default(), delivery.number.wrapping_sub(trail.next_number));
         }
         let index = trail.next_index();
         bits.push_near(&mut trail.index_width, index, delivery.index.0);
-        bits.push_number(&mut trail.ordinal_width, delivery.ordinal.into());
         bits.push_near(&mut trail.bytes_width, trail.bytes.into(), delivery.bytes.into());
         if let Some(at) = delivery.expires_at {
             rare.get_or_insert_default().expiries.push(bits, at.get());
@@ -125,14 +126,17 @@ impl Iterator for Iter<'_> {
         if trail.count == dense.trail.count {
             return None;
         }
-        let flags = if bits.take(1) == 0 { trail.flags } else { bits.take(FLAG_BITS) as u8 };
+        let (flags, ordinal) = match bits.take_number(&mut trail.ordinal_width) {
+            FLAGS_FOLLOW => (bits.take(FLAG_BITS) as u8, bits.take_number(&mut trail.ordinal_width)),
+            ordinal => (trail.flags, ordinal),
+        };
         let has = |flag| flags & flag != 0;
         let skipped = if has(SKIPS) { bits.take_number(&mut Width::default()) } else { 0 };
         let index = trail.next_index();
         let delivery = Delivery {
             number: trail.next_number.wrapping_add(skipped),
             index: LogIndex(bits.take_near(&mut trail.index_width, index)),
-            ordinal: bits.take_number(&mut trail.ordinal_width) as u32,
+            ordinal: (ordinal - 1) as u32,
             bytes: bits.take_near(&mut trail.bytes_width, trail.bytes.into()) as u32,
             expires_at: if has(EXPIRES) { NonZeroU64::new(expiries.take(bits)) } else { None },
             labels: if has(LABELLED) { dense.labels(label_numbers.take(bits)) } else { None },
