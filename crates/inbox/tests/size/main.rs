@@ -16,9 +16,9 @@ const SESSIONS: u64 = if cfg!(debug_assertions) { 5000 } else { 100_000 };
 const MESSAGES: u64 = 100;
 const OPERATIONS_OF_A_BATCH: usize = 100;
 /// With its messages, beside its subscription.
-const BYTES_A_SESSION_MAX: u64 = 1300;
+const BYTES_A_SESSION_MAX: u64 = 600;
 /// The same where nothing of a message can be guessed from the one before.
-const BYTES_A_SESSION_ERRATIC_MAX: u64 = 1600;
+const BYTES_A_SESSION_ERRATIC_MAX: u64 = 900;
 
 /// For the nth message of a round: its topic, and the bytes of its payload.
 type Traffic = fn(n: u64, round: u64) -> (u64, u64);
@@ -165,7 +165,7 @@ fn print_time(fan_out: u64) {
 }
 
 #[test]
-fn a_session_that_is_away_with_a_hundred_messages_costs_about_a_kilobyte() {
+fn a_session_that_is_away_with_a_hundred_messages_costs_at_most_600_bytes() {
     // All are kept, or one would use the memory of the one before.
     let groups = [
         away(1, steady, BYTES_A_SESSION_MAX),
