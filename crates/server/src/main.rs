@@ -30,6 +30,10 @@ use cli::{Cli, Command, ConfigCommand};
 use failure::Failure;
 use std::process::ExitCode;
 
+/// Messages are made on one thread and freed on another, which is slow in the C library's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     // A wrong command line ends here, with code 2.
     let cli = Cli::parse();
