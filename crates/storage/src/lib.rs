@@ -29,7 +29,6 @@ mod journal;
 mod log;
 pub mod metrics;
 mod raft_types;
-#[cfg(feature = "simulation")]
 mod runtime;
 #[cfg(feature = "simulation")]
 pub mod simulation;
@@ -37,6 +36,7 @@ mod snapshots;
 mod store;
 #[cfg(test)]
 mod stored_test;
+mod timer;
 
 pub use config::StoreConfig;
 pub use directory::DataDirectory;
@@ -51,3 +51,4 @@ pub use raft_types::{
 };
 pub use snapshots::store::SnapshotStore;
 pub use store::{GROUPS_MAX, Store};
+pub use timer::sleep_coarsely;

@@ -3,16 +3,11 @@
 //! Commands and outcomes are opaque bytes here: what they mean, and their versions, is the business of whoever proposes
 //! and applies them. Addresses live in the cluster state, so a Raft node carries none.
 
+use crate::runtime::Runtime;
 use bytes::Bytes;
 use openraft::type_config::alias;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
-
-/// What openraft's tasks run on.
-#[cfg(feature = "simulation")]
-type Runtime = crate::runtime::Runtime;
-#[cfg(not(feature = "simulation"))]
-type Runtime = openraft::TokioRuntime;
 
 openraft::declare_raft_types!(
     /// Rollcall's Raft types: node ids are numbers, a term has one leader, payloads are opaque.

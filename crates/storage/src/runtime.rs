@@ -1,12 +1,15 @@
-//! The runtime that openraft's own tasks run on when the feature `simulation` is there: tokio, but its chance can be
-//! that of a simulation, so that a seed decides when elections are held. Time follows tokio's clock in any case.
+//! The runtime of openraft's own tasks: tokio, with ticks that fire together (`timer.rs`). In a simulation a seed decides
+//! when elections are held.
 
-use crate::simulation;
-use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
+use crate::timer::sleep_coarsely;
+use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioRuntime};
 use openraft_rand::{SeedableRng as _, rngs::SmallRng};
 use std::{future::Future, time::Duration};
 
-/// Tokio with a chance that a simulation may seed.
+/// A shorter sleep is no tick: openraft waits a microsecond between two completed writes.
+const TICK_MIN: Duration = Duration::from_micros(10);
+
+/// See the module.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
@@ -36,7 +39,8 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        TokioRuntime::sleep_until(deadline)
+        let left = deadline.saturating_duration_since(Self::Instant::now());
+        if left > TICK_MIN { sleep_coarsely(left) } else { TokioRuntime::sleep_until(deadline) }
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
@@ -52,7 +56,11 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> SmallRng {
-        SmallRng::seed_from_u64(simulation::draw().unwrap_or_else(rand::random))
+        #[cfg(feature = "simulation")]
+        if let Some(seed) = crate::simulation::draw() {
+            return SmallRng::seed_from_u64(seed);
+        }
+        SmallRng::seed_from_u64(rand::random())
     }
 
     fn new(threads: usize) -> Self {

@@ -17,6 +17,7 @@ use crate::{
 use rollcall_cluster::ClusterState;
 use rollcall_contracts::mutants::Mutant;
 use rollcall_presence::{Housekeeping, PartitionState};
+use rollcall_storage::sleep_coarsely;
 use rollcall_types::{ClusterTime, GroupId, Owner};
 use std::{ops::Bound, sync::Arc};
 use tokio_util::sync::CancellationToken;
@@ -61,7 +62,7 @@ pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationT
             biased;
             () = stop.cancelled() => return,
             _ = changes.changed() => {}
-            () = tokio::time::sleep(HOUSEKEEPING_EVERY) => {}
+            () = sleep_coarsely(HOUSEKEEPING_EVERY) => {}
         }
     }
 }
@@ -88,7 +89,7 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<Hosted>, metrics: Metri
             biased;
             () = stop.cancelled() => return gauges.set(false, group.replica.position().index),
             _ = cluster.changed() => {}
-            () = tokio::time::sleep(HOUSEKEEPING_EVERY) => {}
+            () = sleep_coarsely(HOUSEKEEPING_EVERY) => {}
         }
         let term = group.handle.leading_term();
         gauges.set(term.is_some(), group.replica.position().index);

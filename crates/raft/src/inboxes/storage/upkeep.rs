@@ -3,6 +3,7 @@
 
 use crate::{groups::group::GroupHandle, inboxes::storage::messages::MessageStore, replica::Growth};
 use openraft::async_runtime::watch::WatchReceiver as _;
+use rollcall_storage::sleep_coarsely;
 use rollcall_types::LogIndex;
 use std::{io, time::Duration};
 
@@ -34,7 +35,7 @@ pub(super) async fn take_snapshots(handle: &GroupHandle, messages: &MessageStore
     let newest = || handle.raft.data_metrics().borrow_watched().snapshot.map_or(0, |last| last.index);
     let mut before = newest();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        sleep_coarsely(LOOK_EVERY).await;
         let snapshot = newest();
         // The later half stays, for followers that are a little behind.
         if snapshot > before && handle.raft.trigger().purge_log(before.midpoint(snapshot)).await.is_err() {
@@ -53,7 +54,7 @@ pub(super) async fn sweep(handle: &GroupHandle, messages: &MessageStore) {
     let mut sweep = Sweep::default();
     let mut has_failed = false;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        sleep_coarsely(LOOK_EVERY).await;
         let swept = sweep.advance(messages).await;
         if let (Err(error), false) = (&swept, has_failed) {
             tracing::warn!(group = %handle.id, %error, "purged entries cannot be swept");
