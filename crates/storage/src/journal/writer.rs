@@ -5,8 +5,8 @@ use crate::{
     error::CorruptLog,
     journal::{appender::Appender, index::Index, record::Key},
     log::{
-        queue::{Op, OpKind, Queue, Waiting},
-        writer::{Shared, UNAWAITED_DELAY},
+        queue::{Op, OpKind, Queue, UNAWAITED_DELAY, Waiting},
+        writer::Shared,
     },
     raft_types::Entry,
 };

@@ -7,7 +7,12 @@ use crate::{
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
 use parking_lot::{Condvar, Mutex};
-use std::{collections::VecDeque, io, sync::Arc, time::Instant};
+use std::{
+    collections::VecDeque,
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// Most work waiting, in units of [`UNIT_BYTES`]; each write takes at least one. Whoever comes later waits.
@@ -18,6 +23,9 @@ pub(crate) const UNIT_BYTES: usize = 1024;
 
 /// Units of writes that go into one group commit; one larger write goes alone.
 pub(crate) const COMMIT_UNITS_MAX: u32 = 8_192;
+
+/// How long a committed position or a purge may wait for a commit that others wait for before it gets its own.
+pub(crate) const UNAWAITED_DELAY: Duration = Duration::from_millis(50);
 
 /// One write to one group's log. Those of a group are carried out in the order in which they were pushed.
 pub(crate) struct Op {
@@ -103,6 +111,8 @@ pub(crate) struct Queue {
 struct State {
     ops: VecDeque<Op>,
     closed: bool,
+    /// The writer looks soon, so only a write that somebody waits for wakes it.
+    is_dozing: bool,
 }
 
 /// What [`Queue::take`] found.
@@ -116,7 +126,7 @@ impl Queue {
     pub(crate) fn new() -> Self {
         Queue {
             units: Arc::new(Semaphore::new(QUEUE_UNITS as usize)),
-            state: Mutex::new(State { ops: VecDeque::new(), closed: false }),
+            state: Mutex::new(State { ops: VecDeque::new(), closed: false, is_dozing: false }),
             filled: Condvar::new(),
         }
     }
@@ -133,15 +143,25 @@ impl Queue {
         if state.closed {
             return Err(op);
         }
+        let wakes = op.kind.is_awaited() || !state.is_dozing;
         state.ops.push_back(op);
         drop(state);
-        self.filled.notify_one();
+        if wakes {
+            self.filled.notify_one();
+        }
         Ok(())
     }
 
     /// Takes what waits, up to [`COMMIT_UNITS_MAX`]. Waits for something until `deadline`, or without end.
     pub(crate) fn take(&self, deadline: Option<Instant>) -> Taken {
         let mut state = self.state.lock();
+        // Each append is followed by its committed position. Under load that goes with the next append.
+        if state.ops.is_empty() && !state.closed {
+            let soon = Instant::now() + UNAWAITED_DELAY;
+            state.is_dozing = true;
+            self.filled.wait_until(&mut state, deadline.map_or(soon, |deadline| deadline.min(soon)));
+            state.is_dozing = false;
+        }
         while state.ops.is_empty() && !state.closed {
             match deadline {
                 None => self.filled.wait(&mut state),

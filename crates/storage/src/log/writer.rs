@@ -11,7 +11,7 @@ use crate::{
     log::{
         group::Group,
         purge::Purger,
-        queue::{Op, OpKind, Queue, Waiting},
+        queue::{Op, OpKind, Queue, UNAWAITED_DELAY, Waiting},
         record::{EntryKey, MARK_KEY, entry_key, parse_entry_key},
         witness::Witness,
     },
@@ -31,12 +31,9 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
+    time::Instant,
 };
 use tokio::sync::OwnedSemaphorePermit;
-
-/// How long a committed position or a purge may wait for a commit that others wait for before it gets its own.
-pub(crate) const UNAWAITED_DELAY: Duration = Duration::from_millis(50);
 
 /// Makes what sled flushed durable. A function, so that tests can let it fail.
 pub(crate) type SyncDatabase = Box<dyn FnMut() -> io::Result<()> + Send>;
