@@ -25,7 +25,7 @@ mod settings;
 
 pub use check::check;
 pub use errors::StartError;
-pub use node::Node;
+pub use node::{Node, Stopped};
 pub use readiness::{Complaint, Log};
 /// The way into the management API on a node's own machine.
 pub use rollcall_admission::prove_secret;

@@ -38,20 +38,36 @@ use rollcall_serving::{Member, ServeError, Serving};
 use rollcall_storage::{DataDirectory, Store};
 use rollcall_tls::{Certificates, FileWatch, WATCH_EVERY};
 use rollcall_types::NodeId;
-use std::sync::{Arc, OnceLock};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// How often a node whose disk was full looks for room.
+const ROOM_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A running node.
 pub struct Node {
     gateway: Gateway,
     mesh: Arc<Mesh>,
+    parts: Arc<OnceLock<Parts>>,
     /// Said to readers of streams: go to another node.
     leaving: Arc<watch::Sender<bool>>,
     stop: CancellationToken,
     run: JoinSet<Result<(), StartError>>,
     upkeep: JoinSet<()>,
     _mesh_certificates: Option<FileWatch>,
+}
+
+/// Why a node has stopped in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stopped {
+    /// It was told to, or it has left the cluster.
+    ForGood,
+    /// Its disk was full, and has room again. Only a new process can use the store.
+    ForRestart,
 }
 
 /// What there is before the node knows who it is.
@@ -111,7 +127,7 @@ impl Node {
             certificates,
             leaving: Arc::clone(&leaving),
             log_level: log.level,
-            parts,
+            parts: Arc::clone(&parts),
             for_gateway,
         };
         let mut run = JoinSet::new();
@@ -126,7 +142,7 @@ impl Node {
         for keys in key_sets {
             upkeep.spawn(async move { keys.keep().await });
         }
-        Ok(Node { gateway, mesh, leaving, stop, run, upkeep, _mesh_certificates: mesh_certificates })
+        Ok(Node { gateway, mesh, parts, leaving, stop, run, upkeep, _mesh_certificates: mesh_certificates })
     }
 
     /// Where the HTTP listeners are.
@@ -135,29 +151,35 @@ impl Node {
         self.gateway.addresses()
     }
 
-    /// Runs until `shutdown` completes or the node fails; then drains and stops everything in order.
+    /// Runs until `shutdown` completes, the node fails, or its full disk has room again; then drains and stops everything in order.
     ///
     /// # Errors
     /// When the node could not join its cluster, or its groups could not start.
-    pub async fn run_until_stopped(mut self, shutdown: impl Future<Output = ()>) -> Result<(), StartError> {
-        let result = tokio::select! {
-            () = shutdown => {
-                self.leaving.send_replace(true);
-                self.stop.cancel();
-                self.run.join_next().await
-            }
-            result = self.run.join_next() => result,
+    pub async fn run_until_stopped(mut self, shutdown: impl Future<Output = ()>) -> Result<Stopped, StartError> {
+        let (stopped, ended) = tokio::select! {
+            () = shutdown => (Stopped::ForGood, None),
+            () = room_again(&self.parts) => (Stopped::ForRestart, None),
+            ended = self.run.join_next() => (Stopped::ForGood, ended),
         };
         self.leaving.send_replace(true);
+        self.stop.cancel();
+        let ended = ended.or(self.run.join_next().await);
         self.gateway.stop().await;
         self.mesh.shutdown().await;
         self.upkeep.shutdown().await;
-        match result {
-            None | Some(Ok(Err(StartError::Stopped))) => Ok(()),
-            Some(Ok(result)) => result,
+        match ended {
+            None | Some(Ok(Ok(()) | Err(StartError::Stopped))) => Ok(stopped),
+            Some(Ok(Err(error))) => Err(error),
             Some(Err(panicked)) => Err(StartError::Internal(panicked.to_string())),
         }
     }
+}
+
+async fn room_again(parts: &OnceLock<Parts>) {
+    while !parts.get().is_some_and(|parts| parts.store.has_room_again()) {
+        tokio::time::sleep(ROOM_LOOK_EVERY).await;
+    }
+    tracing::info!("the disk has room again: the node restarts");
 }
 
 impl Startup {

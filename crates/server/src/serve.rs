@@ -1,12 +1,26 @@
 //! `rollcall server`: one node, from its configuration to its drain.
 
 use crate::{cli::ServerArguments, configuration, failure::Failure, open_files, signals::StopRequests, telemetry};
-use rollcall_node::{Log, Node, StartError, config::Config};
-use std::future::Future;
+use rollcall_node::{Log, Node, StartError, Stopped, config::Config};
+use std::{env, future::Future, os::unix::process::CommandExt as _, process::Command};
 use tokio::sync::oneshot;
 
 /// Runs a node until it is asked to stop. The first request drains it; a second one ends it at once.
 pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
+    // Asked first: once the file is replaced, the system names one that is deleted.
+    let program = env::current_exe();
+    match run_once(arguments)? {
+        Stopped::ForGood => Ok(()),
+        // In place, so that it needs no supervisor and keeps its process id.
+        Stopped::ForRestart => {
+            let error =
+                program.map_or_else(|error| error, |program| Command::new(program).args(env::args_os().skip(1)).exec());
+            Err(Failure::io("the disk has room again, but the node cannot restart itself", &error))
+        }
+    }
+}
+
+fn run_once(arguments: &ServerArguments) -> Result<Stopped, Failure> {
     let loaded = configuration::load(arguments.config.as_deref())?;
     let logging = telemetry::start(&loaded.config)?;
     for warning in &loaded.warnings {
@@ -33,7 +47,7 @@ fn replication_threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2)
 }
 
-async fn serve(config: Config, log: Log, stop_with_stdin: bool) -> Result<(), Failure> {
+async fn serve(config: Config, log: Log, stop_with_stdin: bool) -> Result<Stopped, Failure> {
     let mut stops =
         StopRequests::listen(stop_with_stdin).map_err(|error| Failure::io("cannot listen for signals", &error))?;
     let (stop, stopped) = oneshot::channel::<()>();
@@ -49,13 +63,13 @@ async fn serve(config: Config, log: Log, stop_with_stdin: bool) -> Result<(), Fa
         }
     }
     tokio::select! {
-        ended = &mut node => ended,
+        ended = &mut node => ended.map(|_| Stopped::ForGood),
         request = stops.next() => Err(Failure::new(format!("ended by a second {request} before the drain was over"))),
     }
 }
 
 /// The one place where the program starts a node.
-async fn run_node(config: Config, log: Log, shutdown: impl Future<Output = ()>) -> Result<(), Failure> {
+async fn run_node(config: Config, log: Log, shutdown: impl Future<Output = ()>) -> Result<Stopped, Failure> {
     let failed = |error: StartError| Failure::new(error.to_string());
     let node = Node::start(config, log).await.map_err(failed)?;
     node.run_until_stopped(shutdown).await.map_err(failed)

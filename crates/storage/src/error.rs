@@ -181,6 +181,12 @@ impl From<SnapshotError> for io::Error {
 }
 
 /// An error of the disk, with what was being done.
-pub(crate) fn disk(doing: &str, error: &dyn std::error::Error) -> io::Error {
-    io::Error::other(format!("{doing} failed: {error}"))
+pub(crate) fn disk(doing: &str, error: &(dyn std::error::Error + 'static)) -> io::Error {
+    let cause = match error.downcast_ref() {
+        Some(sled::Error::Io(cause)) => Some(cause),
+        _ => error.downcast_ref::<io::Error>(),
+    };
+    let is_full = cause.is_some_and(|cause| cause.kind() == io::ErrorKind::StorageFull);
+    let kind = if is_full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
+    io::Error::new(kind, format!("{doing} failed: {error}"))
 }

@@ -9,25 +9,29 @@ use std::{
 
 /// The first failure, if there was one.
 pub(crate) struct Health {
-    reason: OnceLock<String>,
+    failure: OnceLock<(String, io::ErrorKind)>,
     metrics: Arc<Metrics>,
 }
 
 impl Health {
     pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
-        Health { reason: OnceLock::new(), metrics }
+        Health { failure: OnceLock::new(), metrics }
     }
 
     /// Marks the store as failed. Only the first reason counts.
-    pub(crate) fn fail(&self, reason: String) {
-        if self.reason.set(reason).is_ok() {
+    pub(crate) fn fail(&self, error: &io::Error) {
+        if self.failure.set((error.to_string(), error.kind())).is_ok() {
             self.metrics.failures.increment(1);
             tracing::error!(reason = self.reason().unwrap_or_default(), "the store failed and stops serving");
         }
     }
 
     pub(crate) fn reason(&self) -> Option<&str> {
-        self.reason.get().map(String::as_str)
+        self.failure.get().map(|(reason, _)| reason.as_str())
+    }
+
+    pub(crate) fn ran_out_of_room(&self) -> bool {
+        matches!(self.failure.get(), Some((_, io::ErrorKind::StorageFull)))
     }
 
     /// The error every call gets once the store failed.

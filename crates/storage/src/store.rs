@@ -52,6 +52,9 @@ const DIRECTORY_KEY: &[u8] = b"directory";
 /// An inbox group has so many times the entry cache of another group: one of its entries may fill that.
 const INBOX_CACHE_FACTOR: usize = 8;
 
+/// With less free space a store would fail again at once.
+const ROOM_TO_START_BYTES: u64 = 32 << 20;
+
 /// The store. Dropping it closes it.
 pub struct Store {
     shared: Arc<Shared>,
@@ -103,7 +106,7 @@ impl Store {
         let metrics = Arc::new(Metrics::new());
         let shared = Arc::new(Shared {
             queue: Queue::new(),
-            health: Health::new(Arc::clone(&metrics)),
+            health: Arc::new(Health::new(Arc::clone(&metrics))),
             metrics,
             commits: AtomicU64::new(0),
             purged_values: AtomicU64::new(0),
@@ -182,7 +185,9 @@ impl Store {
             None => {
                 let purged = log.view().extent.purged;
                 let directory = self.directory.path().join("snapshots");
-                snapshots.insert(SnapshotStore::open(&directory, group, purged)?).clone()
+                snapshots
+                    .insert(SnapshotStore::open(&directory, group, purged, Arc::clone(&self.shared.health))?)
+                    .clone()
             }
         };
         Ok((LogStore { group: Arc::clone(log), shared: Arc::clone(&self.shared), journal }, snapshots))
@@ -210,6 +215,18 @@ impl Store {
         self.shared.health.reason().map_or(Ok(()), |reason| Err(reason.to_owned()))
     }
 
+    /// Whether the store has failed because its disk was full, and the disk has room now. A new process can open it.
+    /// Blocks on the disk, if the store has failed.
+    #[must_use]
+    pub fn has_room_again(&self) -> bool {
+        let has_room = |disk: rustix::fs::StatVfs| {
+            // Some file systems count no inodes.
+            disk.f_bavail.saturating_mul(disk.f_frsize) >= ROOM_TO_START_BYTES
+                && (disk.f_favail > 0 || disk.f_files == 0)
+        };
+        self.shared.health.ran_out_of_room() && rustix::fs::statvfs(self.directory.path()).is_ok_and(has_room)
+    }
+
     /// Group commits since the store was opened: how often the disk was waited for.
     #[must_use]
     pub fn commits(&self) -> u64 {
@@ -232,7 +249,7 @@ impl Store {
         }
         for thread in open.threads.drain(..) {
             if thread.join().is_err() {
-                self.shared.health.fail("the storage thread panicked".to_owned());
+                self.shared.health.fail(&io::Error::other("the storage thread panicked"));
             }
         }
         let trees: Vec<sled::Tree> = open.groups.values().filter_map(|(group, _)| group.close()).collect();

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// The library that gives a process a clock of its own, in its Debian package.
 pub const CLOCK_LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 /// Room of the disk that fills up.
-const DISK_BYTES: &str = "size=64m";
+const DISK_BYTES: &str = "size=128m";
 const SOON: Duration = Duration::from_secs(10);
 /// A drain, with what a busy machine adds.
 const STOPS_WITHIN: Duration = Duration::from_secs(40);
@@ -73,7 +73,7 @@ pub fn clean_up(fault: SystemFault, cluster: &Cluster, target: usize) {
     }
 }
 
-/// Lets the fault begin, last and heal. A node that could not trust its disk has stopped, and is started again.
+/// Lets the fault begin, last and heal. A node whose sync failed is started again; one whose disk was full does that itself.
 pub fn strike(fault: SystemFault, cluster: &mut Cluster, target: usize, time: Duration) {
     match fault {
         SystemFault::SlowSync => {
@@ -98,7 +98,6 @@ pub fn strike(fault: SystemFault, cluster: &mut Cluster, target: usize, time: Du
             fill(&filler);
             last(time);
             std::fs::remove_file(&filler).expect("the filler goes");
-            restart(cluster, target);
         }
     }
 }

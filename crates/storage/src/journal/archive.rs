@@ -40,7 +40,7 @@ impl LogStore {
             false => location.read_entry(entry).map(Kept::Entry),
         });
         let read = reading.await.map_err(io::Error::other)?;
-        Ok(Some(read.inspect_err(|error| self.shared.health.fail(error.to_string()))?))
+        Ok(Some(read.inspect_err(|error| self.shared.health.fail(&error.clone().into()))?))
     }
 
     /// Keeps excerpts by the indexes of their entries, which the log need not have. Returns when they and all earlier

@@ -68,8 +68,8 @@ impl Writer {
     fn run(mut self) {
         match catch_unwind(AssertUnwindSafe(|| self.serve())) {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => self.shared.health.fail(error.to_string()),
-            Err(_) => self.shared.health.fail("the journal thread panicked".to_owned()),
+            Ok(Err(error)) => self.shared.health.fail(&error),
+            Err(_) => self.shared.health.fail(&io::Error::other("the journal thread panicked")),
         }
         self.shared.refuse_all(&self.journal.queue, self.staged.into_iter().filter_map(|op| Waiting::of(op.kind)));
     }

@@ -190,7 +190,7 @@ impl LogStore {
                 Err(error) => {
                     let is_open = self.journal.is_some() || self.group.tree().is_some();
                     if error.kind() != io::ErrorKind::Interrupted && is_open {
-                        self.shared.health.fail(error.to_string());
+                        self.shared.health.fail(&error);
                     }
                     return Err(error);
                 }

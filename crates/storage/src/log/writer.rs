@@ -41,7 +41,7 @@ pub(crate) type SyncDatabase = Box<dyn FnMut() -> io::Result<()> + Send>;
 /// What the writer shares with the store and its handles.
 pub(crate) struct Shared {
     pub(crate) queue: Queue,
-    pub(crate) health: Health,
+    pub(crate) health: Arc<Health>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) commits: AtomicU64,
     pub(crate) purged_values: AtomicU64,
@@ -107,7 +107,7 @@ impl Writer {
         let mut staged = Staged::default();
         let panicked = catch_unwind(AssertUnwindSafe(|| self.serve(&mut staged))).is_err();
         if panicked {
-            shared.health.fail("the storage thread panicked".to_owned());
+            shared.health.fail(&io::Error::other("the storage thread panicked"));
             // sled may be in any state: running its destructors could hang or write.
             std::mem::forget(self);
         }
@@ -126,7 +126,7 @@ impl Writer {
                 self.sync_witness(taken.closed, &mut witness_due)
             });
             if let Err(error) = step {
-                self.shared.health.fail(error.to_string());
+                self.shared.health.fail(&error);
                 return;
             }
             if taken.closed {

@@ -2,7 +2,8 @@
 
 use crate::{
     atomic_file,
-    error::SnapshotError,
+    error::{SnapshotError, disk},
+    health::Health,
     raft_types::{LogId, SnapshotMeta},
     snapshots::file,
 };
@@ -20,6 +21,7 @@ use std::{
 #[derive(Clone)]
 pub struct SnapshotStore {
     inner: Arc<Inner>,
+    health: Arc<Health>,
 }
 
 struct Inner {
@@ -32,7 +34,12 @@ struct Inner {
 impl SnapshotStore {
     /// Opens a group's snapshots under `directory`, removes leftovers, and checks that the newest reaches `purged`, the
     /// last entry that was removed from the log. Blocks on the disk.
-    pub(crate) fn open(directory: &Path, group: GroupId, purged: Option<LogId>) -> Result<Self, SnapshotError> {
+    pub(crate) fn open(
+        directory: &Path,
+        group: GroupId,
+        purged: Option<LogId>,
+        health: Arc<Health>,
+    ) -> Result<Self, SnapshotError> {
         let directory = directory.join(format!("group-{}", group.0));
         let io = |source: io::Error| SnapshotError::Io { group, path: directory.clone(), source };
         let mut names = Vec::new();
@@ -54,8 +61,10 @@ impl SnapshotStore {
             }
         }
         let newest = newest.map(|name| directory.join(name));
-        let store =
-            SnapshotStore { inner: Arc::new(Inner { group, directory: directory.clone(), newest: Mutex::new(None) }) };
+        let store = SnapshotStore {
+            inner: Arc::new(Inner { group, directory: directory.clone(), newest: Mutex::new(None) }),
+            health,
+        };
         let newest = match newest {
             Some(path) => Some((store.inner.read(&path)?.0.last_log_id, path)),
             None => None,
@@ -76,7 +85,14 @@ impl SnapshotStore {
     pub async fn save(&self, meta: SnapshotMeta, content: Vec<u8>) -> io::Result<()> {
         let inner = Arc::clone(&self.inner);
         let saving = tokio::task::spawn_blocking(move || inner.save(&meta, &content));
-        Ok(saving.await.map_err(io::Error::other)??)
+        let saved = saving.await.map_err(io::Error::other)?;
+        // The group ends over it, and only a failed store has the node start again when there is room.
+        if let Err(SnapshotError::Io { source, .. }) = &saved
+            && source.kind() == io::ErrorKind::StorageFull
+        {
+            self.health.fail(&disk("writing a snapshot", source));
+        }
+        Ok(saved?)
     }
 
     /// The newest snapshot, if there is one.

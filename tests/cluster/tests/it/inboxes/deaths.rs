@@ -81,7 +81,7 @@ fn through_a_power_loss_of_all_nodes(cluster: &mut Cluster) {
     fleet.collect(cluster, 1);
 }
 
-/// Nodes that cannot write acknowledge nothing. Restarted with room, they alone have all that was acknowledged.
+/// Nodes that cannot write acknowledge nothing. With room they go on by themselves, and they alone have all that was acknowledged.
 fn through_full_disks_of_a_majority(cluster: &mut Cluster) {
     let device = persistent(Version::V5, "patient");
     subscribed(cluster, 0, &device, "large", 1).disconnect().unwrap();
@@ -93,12 +93,9 @@ fn through_full_disks_of_a_majority(cluster: &mut Cluster) {
     };
     let refused = (10..LARGE_MAX).find(is_refused).expect("what no majority can write is not acknowledged");
 
-    cluster.nodes.iter_mut().for_each(|node| node.kill());
-    for place in [1, 2] {
-        cluster.disks[place].make_room();
-        cluster.nodes[place].start();
-    }
-    cluster.wait_node_ready(1);
+    cluster.nodes[0].kill();
+    cluster.disks[1..].iter().for_each(|disk| disk.make_room());
+    [1, 2].into_iter().for_each(|place| cluster.wait_node_ready(place));
     publish(cluster, 1, "large", 1, LARGE_MAX..LARGE_MAX + 1);
     let mut back = resume(cluster, 2, &device);
     assert_gets(&mut back, 0..refused);
