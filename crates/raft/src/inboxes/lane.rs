@@ -1,10 +1,15 @@
 //! The operations of one incarnation for one inbox group: sent in numbered batches, one after the other, each repeated
 //! unchanged until it is answered.
+//!
+//! An entry costs as much as some fifty messages. Publishers that were just acknowledged come back within moments, so a busy
+//! lane waits briefly for them. Otherwise the first to return would take an entry of its own.
 
 use crate::{
     groups::Groups,
     inboxes::{
-        bounds::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, BATCH_PLACES_MAX, WAITING_BYTES_MAX},
+        bounds::{
+            BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, BATCH_PLACES_MAX, GATHER_WITHIN, GATHERED_ENOUGH, WAITING_BYTES_MAX,
+        },
         proposer::Proposal,
         steps,
     },
@@ -13,8 +18,11 @@ use parking_lot::Mutex;
 use rollcall_contracts::InboxError;
 use rollcall_inbox::{Batch, Operation, Outcome, Step, StepOutcome};
 use rollcall_types::{InboxGroup, OperationNumber, Owner};
-use std::{collections::VecDeque, sync::Arc};
-use tokio::sync::{Notify, oneshot};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::{Instant, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 /// Memory that a queued operation takes beside its bytes in an entry: its slot, its message's fields, its way back.
@@ -35,6 +43,8 @@ struct Queue {
     waiting: VecDeque<Queued>,
     /// Of what waits, and of the batch under way.
     bytes: usize,
+    /// The sender is woken when so many wait.
+    awaited: usize,
     is_closed: bool,
 }
 
@@ -52,11 +62,11 @@ impl Lane {
         if queue.is_closed {
             return;
         }
-        let was_idle = queue.bytes == 0;
         queue.bytes += bytes + QUEUED_BYTES;
         queue.waiting.push_back(Queued { operation, bytes, reply });
+        let is_filled = queue.waiting.len() == queue.awaited;
         drop(queue);
-        if was_idle {
+        if is_filled {
             self.filled.notify_one();
         }
     }
@@ -96,11 +106,9 @@ impl Lane {
     async fn send(&self, groups: &Groups, group: InboxGroup, owner: Owner) {
         let (mut number, mut most) = (OperationNumber(1), BATCH_OPERATIONS_MAX);
         loop {
+            self.filled_with(1).await;
             let (operations, replies, bytes) = self.next_batch(most);
-            if operations.is_empty() {
-                self.filled.notified().await;
-                continue;
-            }
+            let (began, mut in_flight) = (Instant::now(), operations.len());
             let proposal = Proposal::of(&Step::Batch(Batch { owner, number, operations }));
             if let Some(proposal) = proposal {
                 let StepOutcome::Batch(outcomes) = steps::settle(groups, group, &proposal).await else {
@@ -108,6 +116,7 @@ impl Lane {
                 };
                 number.0 += 1;
                 most = operations_after(&outcomes);
+                in_flight += self.queue.lock().waiting.len();
                 replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| drop(reply.send(Ok(outcome))));
             } else {
                 // One operation that no entry can carry. It must not hold up those behind it.
@@ -115,6 +124,24 @@ impl Lane {
             }
             self.queue.lock().bytes -= bytes;
             self.settled.notify_waiters();
+            self.gather(in_flight.min(most), began.elapsed()).await;
+        }
+    }
+
+    /// Waits until most of what was in flight is here again, and at most half as long as the last batch took.
+    async fn gather(&self, in_flight: usize, took: Duration) {
+        let awaited = (in_flight * 3 / 4).min(GATHERED_ENOUGH);
+        let _ = timeout(GATHER_WITHIN.min(took / 2), self.filled_with(awaited)).await;
+    }
+
+    async fn filled_with(&self, operations: usize) {
+        let is_filled = || {
+            let mut queue = self.queue.lock();
+            queue.awaited = operations;
+            queue.waiting.len() >= operations || queue.bytes >= BATCH_BYTES_MAX
+        };
+        while !is_filled() {
+            self.filled.notified().await;
         }
     }
 
@@ -156,6 +183,28 @@ mod tests {
             lane.push(Operation::Unsubscribe(Attachment(1), vec!["f".repeat(bytes)]), oneshot::channel().0);
         }
         assert_eq!([(); 5].map(|()| lane.next_batch(3).0.len()), [3, 1, 1, 1, 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lane_waits_for_most_of_those_it_has_answered_but_not_for_long_nor_for_a_lone_one() {
+        let waited_ms = async |in_flight, took_ms, returning| {
+            let (lane, began) = (Lane::default(), Instant::now());
+            let come_back = async {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                for _ in 0..returning {
+                    lane.push(Operation::Progress(Vec::new()), oneshot::channel().0);
+                }
+            };
+            let gathered = async {
+                lane.gather(in_flight, Duration::from_millis(took_ms)).await;
+                began.elapsed().as_millis()
+            };
+            tokio::join!(gathered, come_back).0
+        };
+        assert_eq!(waited_ms(1, 6, 0).await, 0);
+        assert_eq!(waited_ms(16, 6, 12).await, 1);
+        assert_eq!(waited_ms(16, 6, 11).await, 3);
+        assert_eq!(waited_ms(16, 1000, 0).await, GATHER_WITHIN.as_millis());
     }
 
     #[test]
