@@ -196,7 +196,7 @@ pub(crate) fn apply_log<S: Replicated>(
     let mut outcomes = Vec::new();
     for ((what, _), bytes) in written.iter().zip(stored(&format!("{name}-log"), &written)) {
         let entry: Entry = payload::decode(&bytes).unwrap();
-        outcomes.push((*what, replica.apply(&entry).unwrap()));
+        outcomes.push((*what, replica.apply(&entry, true).unwrap()));
     }
     assert_eq!(
         stored(&format!("{name}-log-outcomes"), &outcomes),
@@ -221,7 +221,7 @@ pub(crate) fn apply_log<S: Replicated>(
     let EntryPayload::Normal(command) = &log.last().unwrap().1.payload else { panic!("the last entry is a command") };
     let unknown = [&[commands + 1], &command.as_ref()[1..]].concat();
     let entry = Entry::new(log_id(3, 6), normal(unknown));
-    let refusal = replica.apply(&entry).unwrap_err().to_string();
+    let refusal = replica.apply(&entry, true).unwrap_err().to_string();
     assert!(refusal.contains(&format!("format version {} is newer", commands + 1)), "{refusal}");
     assert_eq!(replica.position().index, 5, "nothing of it was applied");
 }

@@ -31,7 +31,7 @@ pub async fn recall<S: Stores>(stores: &S, partition: PartitionId) -> Result<Rep
             return Ok(replica);
         }
         for entry in &entries {
-            replica.apply(entry).map_err(unreadable)?;
+            replica.apply(entry, false).map_err(unreadable)?;
         }
     }
 }

@@ -54,7 +54,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             let (entry, responder) = next?;
             #[cfg(feature = "mutants")]
             rollcall_contracts::crash_points::pass("before_apply");
-            let outcome = self.replica.apply(&entry)?;
+            let outcome = self.replica.apply(&entry, responder.is_some())?;
             #[cfg(feature = "mutants")]
             rollcall_contracts::crash_points::pass("applied");
             if let Some(responder) = responder {

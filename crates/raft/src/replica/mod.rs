@@ -179,7 +179,8 @@ impl<S: Replicated> Replica<S> {
 
 /// What the Raft side needs of a replica, whatever its state.
 pub(crate) trait AnyReplica: Send + Sync + 'static {
-    fn apply(&self, entry: &Entry) -> io::Result<Vec<u8>>;
+    /// The encoded outcome; empty unless a proposer waits for it.
+    fn apply(&self, entry: &Entry, is_awaited: bool) -> io::Result<Vec<u8>>;
     fn applied(&self) -> (Option<LogId>, StoredMembership);
     fn snapshot(&self) -> io::Result<(Option<LogId>, StoredMembership, Vec<u8>)>;
     fn restore(&self, last: Option<LogId>, membership: StoredMembership, bytes: &[u8]) -> io::Result<()>;
@@ -201,7 +202,7 @@ impl<S: Replicated> Replica<S> {
 }
 
 impl<S: Replicated> AnyReplica for Replica<S> {
-    fn apply(&self, entry: &Entry) -> io::Result<Vec<u8>> {
+    fn apply(&self, entry: &Entry, is_awaited: bool) -> io::Result<Vec<u8>> {
         let log_id = entry.log_id();
         let outcome = match &entry.payload {
             EntryPayload::Normal(bytes) => {
@@ -215,7 +216,7 @@ impl<S: Replicated> AnyReplica for Replica<S> {
                 drop(applied);
                 self.clock.lock().applied(time, boot_time());
                 self.grown(bytes.as_ref().len());
-                S::encode_outcome(&outcome).map_err(io::Error::other)?
+                if is_awaited { S::encode_outcome(&outcome).map_err(io::Error::other)? } else { Vec::new() }
             }
             EntryPayload::Blank => {
                 self.applied.write().last = Some(log_id);
