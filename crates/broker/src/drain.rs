@@ -9,10 +9,16 @@ use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The share of the budget in which the waves go out; the rest is for closing and releasing.
 const WAVES_SHARE: f64 = 0.5;
+
+/// Longest wait behind the last wave for clients to finish their QoS 2 handshakes. An election fits in.
+const HANDSHAKES_WITHIN: Duration = Duration::from_secs(2);
+
+/// The share of the budget that this wait may take.
+const HANDSHAKES_SHARE: f64 = 0.2;
 
 /// The share of the budget by which sockets that did not close by themselves are dropped.
 const PATIENCE_SHARE: f64 = 0.8;
@@ -61,8 +67,12 @@ impl Broker {
                 sleep(pause).await;
             }
             for connection in wave {
-                connection.order(order);
+                connection.order_after_handshakes(order);
             }
+        }
+        let _ = timeout(HANDSHAKES_WITHIN.min(budget.mul_f64(HANDSHAKES_SHARE)), self.sockets.none_left()).await;
+        for connection in &connections {
+            connection.order(order);
         }
         let sessions = connections.into_iter().map(|connection| connection.session.clone()).collect();
         if timeout_at(start + budget.mul_f64(PATIENCE_SHARE), self.sockets.none_left()).await.is_err() {

@@ -165,6 +165,26 @@ impl Connection {
         self.standing_order.give(order)
     }
 
+    /// As [`Self::order`], but a persistent session first finishes the QoS 2 handshakes that its client has begun. They would
+    /// go on elsewhere, but Mosquitto publishes such messages again when its first reconnect fails.
+    pub(crate) fn order_after_handshakes(&self, order: Order) {
+        if self.session.has_inbox() {
+            self.with_session(|session| session.map(Session::begin_no_handshakes));
+            self.standing_order.defer(order);
+        } else {
+            self.order(order);
+        }
+    }
+
+    /// The connection's own task has sent all that it was given. An order that waited for this is given now.
+    pub fn all_is_sent(&self) {
+        if let Some(order) = self.standing_order.deferred()
+            && !self.with_session(|session| session.is_some_and(|session| session.has_open_handshakes()))
+        {
+            self.order(order);
+        }
+    }
+
     pub(crate) fn now(&self) -> BootTime {
         self.lease.now()
     }

@@ -4,7 +4,10 @@
 use parking_lot::Mutex;
 use rollcall_session::Order;
 use std::{
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll, Waker},
 };
 
@@ -13,6 +16,8 @@ use std::{
 pub(crate) struct DisconnectOrder {
     /// An order to end is in: nothing but the close may be sent from now on.
     ended: AtomicBool,
+    /// An order that the task gives itself when its handshakes are finished.
+    deferred: OnceLock<Order>,
     inner: Mutex<Inner>,
 }
 
@@ -54,6 +59,19 @@ impl DisconnectOrder {
             waker.wake();
         }
         first
+    }
+
+    /// Leaves an order for the task to give, and wakes it. The first one counts.
+    pub(crate) fn defer(&self, order: Order) {
+        self.deferred.get_or_init(|| order);
+        let waker = self.inner.lock().waker.take();
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    pub(crate) fn deferred(&self) -> Option<Order> {
+        self.deferred.get().copied()
     }
 
     /// Another keep-alive is in force from now on; the last one counts.

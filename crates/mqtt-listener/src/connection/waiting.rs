@@ -119,6 +119,12 @@ impl Engine {
             // There may be more to send: come back after the others.
             cx.waker().wake_by_ref();
         }
+        if happened.is_pending()
+            && self.acknowledgements.is_empty()
+            && let Some(connection) = self.outbound.connection()
+        {
+            connection.all_is_sent();
+        }
         happened
     }
 

@@ -9,6 +9,8 @@ pub(crate) struct Inbound {
     waiting: BTreeMap<NonZeroU16, Stage>,
     /// So many came over an earlier link; a client counts anew on each (MQTT 5.0, 4.9).
     earlier: usize,
+    /// The connection is about to end: new QoS 2 messages are left for the next one.
+    pub(crate) is_closing: bool,
 }
 
 /// How far the handshake of one message is.
@@ -46,7 +48,7 @@ pub(crate) struct Arriving {
 pub(crate) enum Arrival {
     /// New: hand it on.
     New,
-    /// Handed on already and unanswered: wait.
+    /// Handed on already and unanswered, or left for the next connection: no answer now.
     Pending,
     /// QoS 2, received already: acknowledge again, hand nothing on (MQTT-4.3.3-10).
     Repeated,
@@ -71,6 +73,7 @@ impl Inbound {
                 _ => Arrival::Repeated,
             },
             None if under_way >= most.saturating_add(self.earlier) => Arrival::TooMany,
+            None if self.is_closing && publish.exactly_once => Arrival::Pending,
             None => {
                 self.waiting
                     .insert(packet_id, Stage::Handing { exactly_once: publish.exactly_once, asked_again: false });
@@ -115,6 +118,7 @@ impl Inbound {
             }
         }
         self.earlier = self.waiting.len();
+        self.is_closing = false;
     }
 
     /// Identifiers of QoS 2 messages that were received: all that matched took them. One that is still being handed on is
@@ -131,6 +135,6 @@ impl Inbound {
 
     pub(crate) fn restore(received: impl IntoIterator<Item = NonZeroU16>) -> Self {
         let waiting: BTreeMap<_, _> = received.into_iter().map(|packet_id| (packet_id, RECEIVED)).collect();
-        Inbound { earlier: waiting.len(), waiting }
+        Inbound { earlier: waiting.len(), waiting, is_closing: false }
     }
 }

@@ -12,7 +12,7 @@ use crate::state::window::{Acknowledged, WINDOW_MAX, packet_id};
 use crate::{Outgoing, ReasonCode};
 
 /// So many finished messages are reported at once, so that the inbox has room again.
-const REPORTED_AFTER: usize = 256;
+const REPORTED_AFTER: usize = 1024;
 /// An emptied list of more room than this is given back.
 const KEPT_CAPACITY: usize = 16;
 
@@ -248,6 +248,11 @@ impl InboxCursor {
             self.due = ReportDue::Now;
         }
         self.releasing.contains(&id)
+    }
+
+    /// A PUBCOMP waits for a commit.
+    pub(crate) fn is_releasing(&self) -> bool {
+        !self.releasing.is_empty()
     }
 
     pub(crate) fn take_report(&mut self) -> Report {

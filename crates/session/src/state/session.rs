@@ -154,6 +154,20 @@ impl Session {
         self.inbound.is_handing_on()
     }
 
+    /// From now on new QoS 2 messages of the client get no answer, so it sends them again on its next connection.
+    pub fn begin_no_handshakes(&mut self) {
+        self.inbound.is_closing = true;
+    }
+
+    /// The client has begun a QoS 2 handshake that still lacks its PUBCOMP.
+    #[must_use]
+    pub fn has_open_handshakes(&self) -> bool {
+        self.inbound.is_handing_on()
+            || self.inbound.received().next().is_some()
+            || self.inbox().is_some_and(InboxCursor::is_releasing)
+            || self.link.iter().flat_map(|link| &link.answers).any(|answer| matches!(answer, Outgoing::PubComp(..)))
+    }
+
     /// Messages wait that were not sent yet.
     #[must_use]
     pub fn has_waiting(&self) -> bool {

@@ -1,6 +1,6 @@
 //! A connection to a replicated inbox: identifiers from its numbers, and packets that wait for a commit.
 
-use crate::steps::{Machine, at, connect, delivery, fresh, id, open, packet, terms};
+use crate::steps::{Machine, at, connect, delivery, fresh, id, open, packet, publish, terms};
 use rollcall_session::{
     Connect, Delivery, Effect, Event, InboxStart, Limits, Outgoing, Packet, Report, ReportDue, Session,
 };
@@ -56,6 +56,22 @@ fn pubrel_and_pubcomp_wait_for_the_commit_however_often_the_client_asks() {
     }
     assert_eq!(commit(&mut machine), Report { received: vec![0], released: vec![id(9)], ..Report::default() });
     assert_eq!(sent(&mut machine), ["PUBREL 1", "PUBCOMP 9"]);
+}
+
+#[test]
+fn a_closing_connection_finishes_its_handshakes_and_begins_no_new_one() {
+    let mut machine = attached(0, 0, Vec::new());
+    machine.session.begin_no_handshakes();
+    assert_eq!(packet(&mut machine, Packet::Publish(publish("t", QoS::ExactlyOnce, Some(10)))), []);
+    let effects = packet(&mut machine, Packet::Publish(publish("t", QoS::AtLeastOnce, Some(11))));
+    assert!(matches!(effects[..], [Effect::Publish { .. }]), "{effects:?}");
+    assert!(machine.session.has_open_handshakes(), "PUBREL is awaited");
+    packet(&mut machine, Packet::PubRel(id(9)));
+    assert!(machine.session.has_open_handshakes(), "its commit is awaited");
+    commit(&mut machine);
+    assert!(machine.session.has_open_handshakes(), "PUBCOMP is not sent");
+    assert_eq!(sent(&mut machine), ["PUBCOMP 9"]);
+    assert!(!machine.session.has_open_handshakes());
 }
 
 #[test]

@@ -1,9 +1,9 @@
-//! A node dies in the middle of QoS 2 handshakes, and they end at another (MQTT 5.0, 4.3.3 and 4.4).
+//! A node dies in the middle of QoS 2 handshakes, and they end at another (MQTT 5.0, 4.3.3 and 4.4). One that stops finishes them.
 
 use super::devices::{arrive, assert_gets, next_packet, number_of, persistent, publish, resume, subscribed};
 use rollcall_client::mqtt::acknowledge;
 use rollcall_test_cluster::Cluster;
-use rollcall_test_cluster::mqtt::{Connect, Connection, Publish, Version, kind};
+use rollcall_test_cluster::mqtt::{Connect, Connection, Publish, Version, kind, user_connect};
 
 const PUBREL: u8 = 0x62;
 /// Enough client ids that some are in other inbox groups than the publisher.
@@ -110,4 +110,22 @@ fn a_death_between_pubrec_and_pubcomp_neither_loses_nor_doubles_on_either_side()
     cluster.nodes[0].kill();
     senders.into_iter().for_each(|sender| sender.finish(&cluster));
     receivers.into_iter().for_each(|receiver| receiver.finish(&cluster));
+}
+
+#[test]
+fn a_node_that_stops_finishes_the_handshakes_of_a_publisher_and_leaves_new_ones_to_the_next() {
+    let cluster = Cluster::beside_others();
+    let mut sender = Sender::begin(&cluster, Version::V5);
+    assert_eq!(next_packet(&mut sender.connection).kind(), kind::PUBCOMP);
+    // The oldest connection is told first.
+    let (mut younger, _) = arrive(&cluster, 0, &user_connect(Version::V5, "younger"));
+    cluster.nodes[0].terminate();
+    assert_eq!(next_packet(&mut younger).kind(), kind::DISCONNECT);
+    sender.connection.send_publish(&sender.connect.client_id(), b"4", 2, 4).unwrap();
+    assert_eq!([sender.release(2), sender.release(3)], [0, 0]);
+    assert_eq!(next_packet(&mut sender.connection).kind(), kind::DISCONNECT);
+
+    sender.connection = resume(&cluster, 1, &sender.connect);
+    sender.publish(4, 4, true);
+    assert_gets(&mut resume(&cluster, 2, &sender.listeners[0]), 1..5);
 }

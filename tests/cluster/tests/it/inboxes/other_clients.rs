@@ -32,16 +32,13 @@ impl Pair {
         std::fs::read_to_string(&self.output).unwrap().lines().map(str::to_owned).collect()
     }
 
-    fn assert_each_came(mut self) {
+    fn assert_each_came_once(mut self) {
         drop(self.process.0.stdin.take());
         assert!(self.process.ended(DONE_WITHIN).success(), "{}", self.name);
         let mut heard: Vec<usize> = self.lines().iter().map(|line| line.parse().unwrap()).collect();
         let sent = heard.pop().unwrap();
         let times = |number: usize| heard.iter().filter(|one| **one == number).count();
-        // After a failed reconnect Mosquitto publishes again what it had released already, against MQTT-4.3.3-6.
-        let allowed = if self.name == "bridge" { 1..=usize::MAX } else { 1..=1 };
-        let wrong: Vec<_> =
-            (0..sent).map(|number| (number, times(number))).filter(|(_, times)| !allowed.contains(times)).collect();
+        let wrong: Vec<_> = (0..sent).map(|number| (number, times(number))).filter(|(_, times)| *times != 1).collect();
         assert!(wrong.is_empty(), "{}: of {sent} numbers, these came so many times: {wrong:?}", self.name);
     }
 }
@@ -87,7 +84,7 @@ fn bridge(cluster: &Cluster, port: u16, folder: &Path) -> Process {
 }
 
 #[test]
-fn in_a_rolling_restart_paho_and_mqtt_js_get_all_once_and_a_mosquitto_bridge_loses_nothing() {
+fn paho_mqtt_js_and_a_mosquitto_bridge_lose_and_double_nothing_in_a_rolling_restart() {
     let found = tools::python_with_paho().zip(tools::mqtt_js()).filter(|_| tools::program("mosquitto"));
     let need = "Python with paho-mqtt, MQTT.js in target/interop-node, and the package mosquitto";
     if !tools::available("other clients in a rolling restart", need, found.is_some()) {
@@ -109,5 +106,5 @@ fn in_a_rolling_restart_paho_and_mqtt_js_get_all_once_and_a_mosquitto_bridge_los
         cluster.start_all();
     }
     all_go_on(&pairs);
-    pairs.into_iter().for_each(Pair::assert_each_came);
+    pairs.into_iter().for_each(Pair::assert_each_came_once);
 }
