@@ -1,4 +1,4 @@
-//! One inbox group with the real rules and no Raft, whose commits can be held back.
+//! One inbox group with the real rules and no Raft, whose commits can be held back. A second one is always pressed.
 
 use std::sync::{Arc, Mutex};
 
@@ -12,6 +12,7 @@ use rollcall_types::{ClientId, ClusterTime, InboxGroup, Incarnation, LogIndex, N
 use tokio::sync::watch;
 
 const NODE: NodeId = NodeId(1);
+pub(crate) const PRESSED: InboxGroup = InboxGroup(1);
 const NOW: ClusterTime = ClusterTime(1);
 
 /// Operations are applied at once; their outcomes wait while `held`.
@@ -57,7 +58,7 @@ impl FakeInboxes {
 #[async_trait]
 impl InboxLog for FakeInboxes {
     fn groups(&self) -> Vec<InboxGroup> {
-        vec![InboxGroup(0)]
+        vec![InboxGroup(0), PRESSED]
     }
 
     fn is_founded(&self) -> bool {
@@ -104,7 +105,10 @@ impl InboxLog for FakeInboxes {
         Ok(self.log.lock().unwrap().state.changed(NODE, after))
     }
 
-    async fn query(&self, _: InboxGroup, query: Query) -> Result<(LogIndex, Answer), InboxError> {
+    async fn query(&self, group: InboxGroup, query: Query) -> Result<(LogIndex, Answer), InboxError> {
+        if group == PRESSED && matches!(query, Query::Pressure(_)) {
+            return Ok((LogIndex(0), Answer::Pressure(1000)));
+        }
         Ok((*self.applied.borrow(), self.log.lock().unwrap().state.answer(&query, NOW)))
     }
 

@@ -11,7 +11,7 @@ use rollcall_types::{DisconnectReason, Epoch, InboxGroup, QoS};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::inbox_group::FakeInboxes;
+use super::inbox_group::{FakeInboxes, PRESSED};
 use crate::fakes::FakeBoard;
 use crate::world::{World, arrived, message_at, poll, publishes, requested, topics};
 
@@ -102,6 +102,17 @@ async fn qos_2_messages_that_wait_for_another_node_are_noted_in_order_before_the
     assert_eq!(node.log.counts().messages, 0);
     answer.send(true).unwrap();
     assert_eq!(topics(next.await.connection()), ["1", "2"]);
+}
+
+#[tokio::test]
+async fn a_qos_2_publisher_is_slowed_for_a_pressed_inbox_of_another_group() {
+    let node = Node::new(Some(Epoch(1)));
+    let held = node.connect().await;
+    let inboxes = vec![(PRESSED, Recipients { plain: true, ..Recipients::default() })];
+    *node.world.peers.spread.lock().unwrap() = Some(FanOut { inboxes, ..FanOut::here() });
+    let is_slowed = |id: &u16| poll(&mut node.publish(&held, "t", QoS::ExactlyOnce, *id)).is_pending();
+    let sampled = (1..200).find(is_slowed).expect("a sample of its messages asks that group");
+    assert!(is_slowed(&(sampled + 1)), "and from then on each does");
 }
 
 #[tokio::test]
