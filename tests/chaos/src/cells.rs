@@ -2,7 +2,7 @@
 //! after it, which is the same for all.
 
 use crate::crash_points;
-use crate::history::{Fault, Nanos, Recorder};
+use crate::history::{ALL_NODES, Fault, Nanos, Recorder};
 use crate::membership;
 use crate::packets;
 use crate::system::{self, SystemFault};
@@ -250,7 +250,10 @@ impl Cell {
                 network.cut_from_peers(next);
                 last(FAULT);
                 network.heal(next);
-                recorder.fault(self.line(cluster.nodes[next].name.clone(), cut_ns, recorder.now()));
+                recorder.fault(Fault {
+                    killed: false,
+                    ..self.line(cluster.nodes[next].name.clone(), cut_ns, recorder.now())
+                });
                 return;
             }
             Kind::KillUnderPauses(_) => {
@@ -329,14 +332,24 @@ impl Cell {
             }
         }
         let target = match self.kind {
-            Kind::KillAll | Kind::PowerLoss | Kind::Loss(_) | Kind::Delay(..) | Kind::Rolling => "all".to_owned(),
+            Kind::KillAll | Kind::PowerLoss | Kind::Loss(_) | Kind::Delay(..) | Kind::Rolling => ALL_NODES.to_owned(),
             _ => cluster.nodes[target].name.clone(),
         };
         recorder.fault(self.line(target, from_ns, recorder.now()));
     }
 
     fn line(&self, target: String, from_ns: Nanos, to_ns: Nanos) -> Fault {
-        Fault { cell: self.name.to_owned(), fault: self.name.to_owned(), target, from_ns, to_ns }
+        let killed = matches!(
+            self.kind,
+            Kind::Kill(_)
+                | Kind::LoseMembers(_)
+                | Kind::KillUnderPauses(_)
+                | Kind::KillAll
+                | Kind::PowerLoss
+                | Kind::ClockOffset(_)
+                | Kind::LoseDisk(_)
+        );
+        Fault { cell: self.name.to_owned(), fault: self.name.to_owned(), target, from_ns, to_ns, killed }
     }
 }
 

@@ -132,7 +132,21 @@ pub struct Fault {
     pub from_ns: Nanos,
     /// Until when.
     pub to_ns: Nanos,
+    /// It began with the death of its targets.
+    #[serde(default)]
+    pub killed: bool,
 }
+
+impl Fault {
+    /// Whether this node died when it began.
+    #[must_use]
+    pub fn kills(&self, node: &str) -> bool {
+        self.killed && [node, ALL_NODES].contains(&self.target.as_str())
+    }
+}
+
+/// The target of a fault that strikes every node.
+pub const ALL_NODES: &str = "all";
 
 /// Collects operations and faults of one cell from many threads.
 pub struct Recorder {

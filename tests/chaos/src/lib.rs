@@ -19,5 +19,6 @@ pub mod packets;
 mod persistent;
 mod readers;
 pub mod run;
+mod stayers;
 pub mod system;
 pub mod workload;

@@ -186,13 +186,15 @@ fn one(cell: &Cell, seed: u64, folder: &Path, began: Instant, per_second_min: u6
     std::fs::remove_file(&own).expect("the history of the cell is in the whole one");
     let verdict = if clean(&report) { "ok" } else { "FAILED" };
     println!(
-        "chaos: {:20} {verdict}: {} operations, {}/s before; answer after {}, CONNACK {}, longest silence {}, ready {}",
+        "chaos: {:20} {verdict}: {} operations, {}/s before; answer after {}, CONNACK {}, longest silence {}, \
+         online after a death {}, ready {}",
         report.cell,
         report.operations,
         report.per_second_before,
         shown(report.fault_to_answer_ms),
         shown(report.fault_to_connack_ms),
         shown(report.longest_silence_ms),
+        shown(report.online_after_death_ms),
         shown(report.heal_to_ready_ms)
     );
     for anomaly in report.anomalies.iter().take(8) {

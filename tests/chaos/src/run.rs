@@ -5,7 +5,7 @@ use crate::cells::{Cell, Ground, last};
 use crate::check::logged::Disk;
 use crate::check::{self, Anomaly, Bounds, Invariant};
 use crate::disks;
-use crate::history::{Fault, Nanos, Op, Operation, Outcome, QUIET, Recorder};
+use crate::history::{ALL_NODES, Fault, Nanos, Op, Operation, Outcome, QUIET, Recorder};
 use crate::workload::{HOLDERS, READERS, Workload};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -60,6 +60,8 @@ pub struct Report {
     pub fault_to_connack_ms: Option<u64>,
     /// The longest time within the fault in which no question was answered.
     pub longest_silence_ms: Option<u64>,
+    /// From the death of a node to the last question that found a client online for its connection there.
+    pub online_after_death_ms: Option<u64>,
     /// From healing to all nodes ready.
     pub heal_to_ready_ms: Option<u64>,
 }
@@ -190,9 +192,10 @@ fn rest(cell: &Cell, options: &Options, workload: &Workload, recorder: &Recorder
     recorder.fault(Fault {
         cell: cell.name.to_owned(),
         fault: QUIET.to_owned(),
-        target: "all".to_owned(),
+        target: ALL_NODES.to_owned(),
         from_ns,
         to_ns: recorder.now(),
+        killed: false,
     });
 }
 
@@ -223,8 +226,16 @@ fn measured(cell: &Cell, seed: u64, operations: &[Operation], faults: &[Fault]) 
         fault_to_answer_ms: first_after(Op::Status),
         fault_to_connack_ms: first_after(Op::Connect),
         longest_silence_ms: fault.and_then(|fault| silence(operations, fault)),
+        online_after_death_ms: fault.and_then(|fault| online_after_death(operations, fault)),
         heal_to_ready_ms: None,
     }
+}
+
+fn online_after_death(operations: &[Operation], fault: &Fault) -> Option<u64> {
+    let connections = check::connections::of(operations);
+    let died = |key: &String| connections.get(key).is_some_and(|all| all.iter().all(|one| one.died_in(fault)));
+    let online = check::answers(operations).filter(|answer| answer.online && died(&answer.line.key));
+    Some(online.map(|answer| answer.start).max()?.checked_sub(fault.from_ns)? / 1_000_000)
 }
 
 /// The longest gap between two answers around the fault.

@@ -6,6 +6,7 @@ use crate::history::{Nanos, Op, Operation, Outcome, Recorder};
 use crate::messengers::{self, LISTENERS, MEMBERS, PUBLISHERS};
 use crate::persistent;
 use crate::readers::read;
+use crate::stayers::{STAYERS, stay};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rollcall_test_cluster::deadline;
@@ -88,13 +89,14 @@ impl Workload {
         };
         let holders = (0..HOLDERS).map(|worker| spawn(worker, hold)).collect();
         let readers = (HOLDERS..LAST_READER).map(|worker| spawn(worker, read)).collect();
-        let roles: [(Worker, usize); 6] = [
+        let roles: [(Worker, usize); 7] = [
             (messengers::listen, LISTENERS),
             (messengers::publish, PUBLISHERS),
             (messengers::serve, MEMBERS),
             (persistent::listen, persistent::LISTENERS),
             (persistent::roam, 1),
             (persistent::publish, persistent::PUBLISHERS),
+            (stay, STAYERS),
         ];
         let bodies = roles.into_iter().flat_map(|(body, count)| std::iter::repeat_n(body, count));
         let messengers = bodies.zip(LAST_READER + 1..).map(|(body, worker)| spawn(worker, body)).collect();
@@ -346,7 +348,7 @@ impl Holder<'_> {
     }
 
     /// Pings once. `None` when the connection is over, which is then written down.
-    fn keep(&self, mut held: Held) -> Option<Held> {
+    pub(crate) fn keep(&self, mut held: Held) -> Option<Held> {
         if self.ping(&mut held) == Life::Over {
             self.over(&held, "closed by the broker");
             return None;

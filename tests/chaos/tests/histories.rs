@@ -104,6 +104,7 @@ fn at_rest() -> Vec<Fault> {
         target: String::new(),
         from_ns: REST,
         to_ns: REST + 900,
+        killed: false,
     };
     vec![quiet]
 }
@@ -215,6 +216,18 @@ fn a_lasting_ghost_is_rejected() {
     history.ended(Op::Drop, "c", "n1", 1, 2_300);
     history.status("c", "n2", 2_310 + BOUNDS.ghost_ns + 1, true, Some(8), 17);
     assert_eq!(rejections(&history), BTreeSet::from(["ghost".to_owned()]));
+}
+
+#[test]
+fn a_ghost_of_a_dead_node_is_rejected_while_the_node_is_still_away() {
+    let mut history = good();
+    history.connect("c", "n2", 1, 2_000, 2_100);
+    history.ended(Op::Drop, "c", "n2", 1, 2_300);
+    history.status("c", "n1", 2_200 + BOUNDS.ghost_ns + 1, true, Some(8), 17);
+    let mut faults = struck(2_200, 50_000);
+    assert_eq!(rejections_with(&history, &faults), [""; 0], "a living node may be unable to tell the others");
+    faults[1].killed = true;
+    assert_eq!(rejections_with(&history, &faults), ["ghost"]);
 }
 
 #[test]
@@ -471,7 +484,14 @@ fn shared(qos: u8) -> History {
 }
 
 fn struck(from_ns: u64, to_ns: u64) -> Vec<Fault> {
-    let fault = Fault { cell: "made".to_owned(), fault: "kill".to_owned(), target: "n2".to_owned(), from_ns, to_ns };
+    let fault = Fault {
+        cell: "made".to_owned(),
+        fault: "kill".to_owned(),
+        target: "n2".to_owned(),
+        from_ns,
+        to_ns,
+        killed: false,
+    };
     at_rest().into_iter().chain([fault]).collect()
 }
 

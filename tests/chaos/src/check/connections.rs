@@ -1,7 +1,7 @@
 //! The connections that a history tells of: when each can have begun, until when it was certainly held, and when it was
 //! certainly over. Shared by the checks; judges nothing.
 
-use crate::history::{Nanos, Op, Operation, Outcome};
+use crate::history::{Fault, Nanos, Op, Operation, Outcome};
 use std::collections::BTreeMap;
 
 /// One connection of a client id.
@@ -21,6 +21,16 @@ pub struct Connection {
     pub alive_until: Option<Nanos>,
     /// When the client had closed, or had seen the close.
     pub over: Option<Nanos>,
+}
+
+impl Connection {
+    /// Whether its node died in this fault while it held it.
+    #[must_use]
+    pub fn died_in(&self, fault: &Fault) -> bool {
+        fault.kills(&self.node)
+            && self.acknowledged.is_some_and(|at| at < fault.from_ns)
+            && self.over.is_none_or(|over| over > fault.from_ns)
+    }
 }
 
 /// The connections of every client id, in the order of their beginnings. CONNECTs that reached nobody are none.

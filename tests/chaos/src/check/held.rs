@@ -53,9 +53,11 @@ pub fn lasting_online(
             found.push(anomaly(Invariant::ReadsAreLinearizable, "online_before_connect", &answer.line.key, what));
             continue;
         }
-        let last = begun().map(|connection| match connection.over {
-            Some(over) => healed_after(over, faults).saturating_add(bounds.ghost_ns),
-            None => Nanos::MAX,
+        let last = begun().map(|connection| {
+            // The death of its node counts at once, however long the fault lasts.
+            let died = faults.iter().find(|fault| connection.died_in(fault)).map(|fault| fault.from_ns);
+            let over = died.or(connection.over.map(|over| healed_after(over, faults)));
+            over.map_or(Nanos::MAX, |over| over.saturating_add(bounds.ghost_ns))
         });
         if let Some(last) = last.max().filter(|last| *last < answer.start) {
             let what = format!("{node} answered true to a question of {} ns; {last} ns was the latest", answer.start);

@@ -1,0 +1,28 @@
+//! One client at each node that never comes back once its connection is over. Holders reconnect at once, which would hide a
+//! `true` that outlasts a dead node.
+
+use crate::history::Op;
+use crate::workload::{FINISH, Holder, PING_EVERY, RUN, Shared, wait};
+use rand::rngs::StdRng;
+
+/// One for each node that a cell begins with.
+pub(crate) const STAYERS: usize = 3;
+
+/// Holds one connection, and then asks the other nodes about it until the cell comes to rest.
+pub(crate) fn stay(shared: &Shared, worker: usize, _: StdRng) {
+    let (holder, home) = (Holder { shared, worker }, worker % shared.node_count());
+    let key = format!("{}-stayer-{home}", shared.cell);
+    let mut held = holder.connect(&key, home, true);
+    while let Some(present) = held.take() {
+        if shared.phase() == FINISH {
+            return holder.close(present, Op::Disconnect);
+        }
+        wait(PING_EVERY);
+        held = holder.keep(present);
+    }
+    let others = (0..shared.node_count()).filter(|node| *node != home).cycle();
+    for node in others.take_while(|_| shared.phase() == RUN) {
+        shared.ask(worker, &key, node);
+        wait(PING_EVERY);
+    }
+}
