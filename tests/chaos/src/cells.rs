@@ -55,6 +55,8 @@ pub enum Kind {
     Pause(Target, f32),
     /// `kill -9` of one node, while whoever leads the cluster group then stands still again and again.
     KillUnderPauses(Target),
+    /// `kill -9` of one node, while the disk of another follower hangs: nobody can commit the death.
+    KillBesideHungDisk(Target),
     /// One node without its peers; its clients still reach it.
     Isolate(Target),
     /// The same of a node whose file has another lease than those of the others, as in the midst of a rolling change.
@@ -115,7 +117,7 @@ const fn cell(name: &'static str, kind: Kind) -> Cell {
 }
 
 /// All cells, those of the short run first.
-pub const CELLS: [Cell; 37] = [
+pub const CELLS: [Cell; 38] = [
     cell("kill-leader", Kind::Kill(Target::Leader)),
     cell("kill-all", Kind::KillAll),
     cell("pause-leader-2x", Kind::Pause(Target::Leader, 2.0)),
@@ -152,6 +154,7 @@ pub const CELLS: [Cell; 37] = [
     cell("memory-limit", Kind::LimitMemory(Target::Leader)),
     cell("fail-disk", Kind::FailDisk(Target::Leader)),
     cell("kill-under-pauses", Kind::KillUnderPauses(Target::Follower)),
+    cell("kill-beside-hung-disk", Kind::KillBesideHungDisk(Target::Follower)),
     cell("other-lease", Kind::IsolateWithOtherLease(Target::Follower)),
 ];
 
@@ -166,7 +169,7 @@ impl Cell {
     #[must_use]
     pub fn ground(&self) -> Ground {
         match self.kind {
-            Kind::PowerLoss | Kind::FailDisk(_) => Ground::Disks,
+            Kind::PowerLoss | Kind::FailDisk(_) | Kind::KillBesideHungDisk(_) => Ground::Disks,
             Kind::GrowAndShrink(_) | Kind::CrashPoints(_) => Ground::Loopback,
             _ => Ground::Namespaces,
         }
@@ -195,6 +198,7 @@ impl Cell {
             | Kind::LoseMembers(target)
             | Kind::Pause(target, _)
             | Kind::KillUnderPauses(target)
+            | Kind::KillBesideHungDisk(target)
             | Kind::Isolate(target)
             | Kind::IsolateWithOtherLease(target)
             | Kind::OneWay(target)
@@ -265,6 +269,13 @@ impl Cell {
                     cluster.nodes[leader].resume();
                     last(ELECTION_TIMEOUT.mul_f32(1.5));
                 }
+                cluster.nodes[target].start();
+            }
+            Kind::KillBesideHungDisk(_) => {
+                let leader = cluster.leader();
+                let hung = cluster.others(target).into_iter().find(|node| *node != leader).expect("a third node");
+                cluster.nodes[target].kill();
+                cluster.disks[hung].frozen(|| last(FAULT));
                 cluster.nodes[target].start();
             }
             Kind::KillAll => {
@@ -344,6 +355,7 @@ impl Cell {
             Kind::Kill(_)
                 | Kind::LoseMembers(_)
                 | Kind::KillUnderPauses(_)
+                | Kind::KillBesideHungDisk(_)
                 | Kind::KillAll
                 | Kind::PowerLoss
                 | Kind::ClockOffset(_)

@@ -41,6 +41,20 @@ impl Disk {
         run("python3", &["-c", CUT, &text(&self.mount)]).expect("the shutdown ioctl works");
     }
 
+    /// Every write hangs while this runs, as during a backup with `fsfreeze`.
+    pub fn frozen(&self, during: impl FnOnce()) {
+        struct Thaw(String);
+        impl Drop for Thaw {
+            fn drop(&mut self) {
+                drop(run("fsfreeze", &["--unfreeze", &self.0]));
+            }
+        }
+        run("fsfreeze", &["--freeze", &text(&self.mount)]).expect("the file system freezes");
+        // Also after a panic: a process that waits for a frozen disk cannot be killed.
+        let _thaw = Thaw(text(&self.mount));
+        during();
+    }
+
     /// Takes all the room that is left.
     pub fn fill(&self) {
         let filler = self.mount.join(FILLER);
