@@ -1,7 +1,8 @@
 //! Who is who: a process that is a copy, an old one or none of the members any more takes no part and says why; and all
 //! reckon with one lease, whatever their files say.
 
-use rollcall_test_cluster::config::{OPERATOR, USER};
+use crate::common::{cli, outcome};
+use rollcall_test_cluster::config::{ADMIN, OPERATOR, USER};
 use rollcall_test_cluster::{Cluster, deadline, http};
 use std::path::Path;
 use std::process::Command;
@@ -59,6 +60,32 @@ fn a_disk_that_was_put_back_is_refused_and_an_empty_one_joins_again() {
     cluster.nodes[2].kill();
     cluster.nodes[2].start();
     cluster.wait_ready();
+}
+
+#[test]
+fn nodes_that_were_thought_lost_serve_nobody_once_their_cluster_is_made_anew() {
+    let mut cluster = Cluster::beside_others();
+    let backup = cluster.data_dir(2).with_file_name("backup");
+    let backup = backup.to_str().unwrap();
+    let order = |cluster: &Cluster, verb: &[&str]| {
+        deadline::until(verb[0], REFUSED_WITHIN, || match outcome(cli(cluster, (2, ADMIN), verb).output()) {
+            (Some(0), _) => Ok(()),
+            (_, said) => Err(said),
+        });
+    };
+    order(&cluster, &["backup", "--output", backup]);
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    std::fs::remove_dir_all(cluster.data_dir(2)).unwrap();
+    let own = cluster.nodes[2].addresses.mesh.to_string();
+    for (key, value) in [("SEEDS", &*own), ("EXPECT_NODES", "1"), ("REPLICAS", "1"), ("AWAIT_RESTORE", "true")] {
+        cluster.nodes[2].set_variable(&format!("ROLLCALL_CLUSTER__{key}"), value);
+    }
+    cluster.nodes[2].start();
+    order(&cluster, &["restore", backup]);
+    cluster.wait_node_ready(2);
+    // Together they are a majority of the old cluster.
+    cluster.nodes[..2].iter_mut().for_each(|node| node.start());
+    [0, 1].into_iter().for_each(|place| is_refused(&mut cluster, place, "made anew from its backup"));
 }
 
 #[test]
