@@ -25,6 +25,7 @@ pub(crate) const UNIT_BYTES: usize = 1024;
 pub(crate) const COMMIT_UNITS_MAX: u32 = 8_192;
 
 /// How long a committed position or a purge may wait for a commit that others wait for before it gets its own.
+/// It may lie in the queue for as long again.
 pub(crate) const UNAWAITED_DELAY: Duration = Duration::from_millis(50);
 
 /// One write to one group's log. Those of a group are carried out in the order in which they were pushed.
