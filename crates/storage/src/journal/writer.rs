@@ -17,10 +17,13 @@ use std::{
     io,
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
+    pin::pin,
     sync::{Arc, atomic::Ordering},
+    task::{Context, Wake, Waker},
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
+use tokio::task::yield_now;
 
 /// How often an idle writer looks whether released records have made room.
 const COMPACTION_LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -39,6 +42,16 @@ impl Journal {
         Ok((journal, thread::Builder::new().name("rollcall-journal".to_owned()).spawn(move || writer.run())?))
     }
 
+    /// Queues a write, or gives it back. The writer is woken once the tasks that are ready have run: the appends of several
+    /// groups arrive in one packet, and all but the first would wait for a second sync.
+    pub(crate) fn push(self: &Arc<Self>, op: Op) -> Result<(), Op> {
+        if self.queue.push_quietly(op)? {
+            // A yield calls its waker at that moment, so the caller need not wait for it.
+            let _ = pin!(yield_now()).poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
+        }
+        Ok(())
+    }
+
     /// All entries of the range, or as many as `bytes_max` allows; a hole is an error. Blocks on the disk.
     pub(crate) fn read(&self, group: GroupId, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
@@ -53,6 +66,12 @@ impl Journal {
             entries.push(location.read_entry(key)?);
         }
         Ok(entries)
+    }
+}
+
+impl Wake for Journal {
+    fn wake(self: Arc<Self>) {
+        self.queue.wake_writer();
     }
 }
 

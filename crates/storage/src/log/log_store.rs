@@ -77,7 +77,11 @@ impl LogStore {
     }
 
     pub(crate) fn push(&self, kind: OpKind, permit: OwnedSemaphorePermit) -> Result<(), Op> {
-        self.queue().push(Op { group: Arc::clone(&self.group), kind, permit })
+        let op = Op { group: Arc::clone(&self.group), kind, permit };
+        match &self.journal {
+            Some(journal) => journal.push(op),
+            None => self.shared.queue.push(op),
+        }
     }
 
     pub(crate) async fn durable(&self, waiting: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {

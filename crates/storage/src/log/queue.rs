@@ -140,17 +140,25 @@ impl Queue {
 
     /// Adds a write, or gives it back once the queue is closed.
     pub(crate) fn push(&self, op: Op) -> Result<(), Op> {
+        if self.push_quietly(op)? {
+            self.wake_writer();
+        }
+        Ok(())
+    }
+
+    /// As [`Self::push`]. True when the caller has to wake the writer.
+    pub(crate) fn push_quietly(&self, op: Op) -> Result<bool, Op> {
         let mut state = self.state.lock();
         if state.closed {
             return Err(op);
         }
         let wakes = op.kind.is_awaited() || !state.is_dozing;
         state.ops.push_back(op);
-        drop(state);
-        if wakes {
-            self.filled.notify_one();
-        }
-        Ok(())
+        Ok(wakes)
+    }
+
+    pub(crate) fn wake_writer(&self) {
+        self.filled.notify_one();
     }
 
     /// Takes what waits, up to [`COMMIT_UNITS_MAX`]. Waits for something until `deadline`, or without end.

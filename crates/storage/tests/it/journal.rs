@@ -30,6 +30,20 @@ async fn there_is_no_journal_before_an_inbox_group_and_a_small_one_then() {
 }
 
 #[tokio::test]
+async fn appends_of_several_groups_that_are_ready_together_share_one_sync() {
+    const ROUNDS: u64 = 50;
+    let place = fast_directory();
+    let store = open(place.path());
+    let mut logs: Vec<_> = (0..6).map(|group| store.group(GroupId(GROUP.0 + group)).unwrap().0).collect();
+    for index in 0..ROUNDS {
+        let appends = logs.iter_mut().map(|log| append(log, vec![sized_entry(1, index, 20_000)]));
+        futures_util::future::try_join_all(appends).await.unwrap();
+    }
+    // The writer also looks by itself now and then.
+    assert!(store.commits() < ROUNDS * 5 / 4, "{} syncs", store.commits());
+}
+
+#[tokio::test]
 async fn purged_entries_and_excerpts_outlive_a_restart_and_truncated_entries_do_not() {
     let place = fast_directory();
     let store = open(place.path());
