@@ -50,6 +50,14 @@ impl InboxState {
         Changed { through: after.max(self.stored.index), attachments }
     }
 
+    /// Whether the messages of the last entry may be read at once: by a connection, for another group, or as orphans.
+    #[must_use]
+    pub fn has_readers_for_last_entry(&self) -> bool {
+        self.woken.values().any(|window| window.last_index() == Some(self.stored.index))
+            || self.stored.relays.values().any(|relay| relay.len() > 0)
+            || self.stored.orphans.len() > 0
+    }
+
     /// The entries from this one on that have a message which some inbox needs, ascending, each with the needed bytes.
     #[must_use]
     pub fn needed_entries(&self, from: LogIndex, most: usize) -> Vec<(LogIndex, u64)> {

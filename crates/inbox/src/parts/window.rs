@@ -38,6 +38,11 @@ impl<T> Window<T> {
         Some(oldest)
     }
 
+    /// The entry of the latest change.
+    pub(crate) fn last_index(&self) -> Option<LogIndex> {
+        self.changes.back().map(|(index, _)| *index)
+    }
+
     /// `None` when some are not kept any more.
     pub(crate) fn after(&self, after: LogIndex) -> Option<impl Iterator<Item = &(LogIndex, T)>> {
         let first = self.changes.partition_point(|(index, _)| *index <= after);

@@ -82,3 +82,17 @@ fn operators_see_who_has_a_filter_and_how_far_members_lag() {
     assert_eq!(world.state.answer(&filters("", JOBS), world.now), row("t", vec![]));
     assert_eq!(["jobs", "t"].map(|topic| world.state.wants_shared(topic)), [true, false]);
 }
+
+#[test]
+fn an_entry_has_readers_when_it_is_for_a_connection_or_for_another_group() {
+    let mut world = World::default();
+    let car = world.subscriber("car", "t");
+    let van = world.subscriber("van", "u");
+    world.publish(publish("t", "a", AtLeastOnce));
+    assert!(world.state.has_readers_for_last_entry());
+    world.detach(car, 0, 60);
+    world.publish(publish("t", "b", AtLeastOnce));
+    assert!(!world.state.has_readers_for_last_entry(), "its client is away");
+    world.operate(accept(van, publish("t", "c", ExactlyOnce)));
+    assert!(world.state.has_readers_for_last_entry());
+}

@@ -58,7 +58,8 @@ impl Replicated for Inboxes {
 
     fn apply(&mut self, index: LogIndex, command: Command) -> Vec<StepOutcome> {
         let outcomes = self.state.apply(index, &command);
-        let needed = self.state.needed_of(index);
+        // What waits for clients that are away would fill the cache, and be gone from it when they return.
+        let needed = if self.state.has_readers_for_last_entry() { self.state.needed_of(index) } else { Vec::new() };
         let mut cache = self.cache.lock();
         cache.trim(|index| self.needed_bytes(index).is_some());
         if !needed.is_empty() {
