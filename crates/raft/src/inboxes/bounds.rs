@@ -8,10 +8,14 @@ pub(crate) const BATCH_BYTES_MAX: usize = 256 << 10;
 pub(crate) const BATCH_OPERATIONS_MAX: usize = 4096;
 /// About so many places does one batch add to inboxes, going by the batch before. Readers wait while it is applied.
 pub(crate) const BATCH_PLACES_MAX: usize = 50_000;
-/// Longest wait of a busy lane for more operations.
+/// For so long a batch may join a round that has begun: one message reaches the lanes of its groups one after the other.
+pub(crate) const ROUND_OPEN_FOR: Duration = Duration::from_micros(250);
+/// Longest time for which the batches of a round hold up those of other groups.
+pub(crate) const ROUND_WITHIN: Duration = Duration::from_millis(8);
+/// Longest wait of a round for more operations.
 pub(crate) const GATHER_WITHIN: Duration = Duration::from_millis(4);
 /// With so many it waits for no more.
-pub(crate) const GATHERED_ENOUGH: usize = 256;
+pub(crate) const GATHERED_ENOUGH: usize = 1024;
 /// The largest encoded step: more than the largest packet, and less than the mesh carries.
 pub(crate) const STEP_BYTES_MAX: usize = 24 << 20;
 /// Bytes that wait for one group, at a node or at another group, before its publishers wait.

@@ -2,7 +2,7 @@
 
 use crate::{
     groups::Groups,
-    inboxes::{lane::Lane, reads::InboxReads, steps},
+    inboxes::{lane::Lane, reads::InboxReads, rounds::Rounds, steps},
     reads::read_point::ReadPoints,
 };
 use arc_swap::ArcSwapOption;
@@ -42,9 +42,9 @@ impl InboxClient {
 
     /// Begins to serve as this incarnation.
     pub fn begin(&self, owner: Owner) {
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let (stop, tasks, rounds) = (CancellationToken::new(), TaskTracker::new(), Arc::new(Rounds::new()));
         let open = |group| {
-            let lane = Arc::<Lane>::default();
+            let lane = Arc::new(Lane::new(Arc::clone(&rounds)));
             tasks.spawn(Arc::clone(&lane).run(Arc::clone(&self.groups), group, owner, stop.clone()));
             lane
         };

@@ -1,28 +1,22 @@
 //! The operations of one incarnation for one inbox group: sent in numbered batches, one after the other, each repeated
-//! unchanged until it is answered.
-//!
-//! An entry costs as much as some fifty messages. Publishers that were just acknowledged come back within moments, so a busy
-//! lane waits briefly for them. Otherwise the first to return would take an entry of its own.
+//! unchanged until it is answered. `rounds.rs` says when a batch leaves.
 
 use crate::{
     groups::Groups,
     inboxes::{
-        bounds::{
-            BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, BATCH_PLACES_MAX, GATHER_WITHIN, GATHERED_ENOUGH, WAITING_BYTES_MAX,
-        },
+        bounds::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, BATCH_PLACES_MAX, WAITING_BYTES_MAX},
         proposer::Proposal,
+        rounds::Rounds,
         steps,
     },
 };
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use rollcall_contracts::InboxError;
 use rollcall_inbox::{Batch, Operation, Outcome, Step, StepOutcome};
 use rollcall_types::{InboxGroup, OperationNumber, Owner};
-use std::{collections::VecDeque, sync::Arc, time::Duration};
-use tokio::{
-    sync::{Notify, oneshot},
-    time::{Instant, timeout},
-};
+use std::{collections::VecDeque, sync::Arc};
+use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 /// Memory that a queued operation takes beside its bytes in an entry: its slot, its message's fields, its way back.
@@ -31,8 +25,8 @@ const QUEUED_BYTES: usize = 384;
 type Reply = oneshot::Sender<Result<Outcome, InboxError>>;
 
 /// The queue to one group.
-#[derive(Default)]
 pub(crate) struct Lane {
+    rounds: Arc<Rounds>,
     queue: Mutex<Queue>,
     filled: Notify,
     settled: Notify,
@@ -43,8 +37,6 @@ struct Queue {
     waiting: VecDeque<Queued>,
     /// Of what waits, and of the batch under way.
     bytes: usize,
-    /// The sender is woken when so many wait.
-    awaited: usize,
     is_closed: bool,
 }
 
@@ -55,6 +47,10 @@ struct Queued {
 }
 
 impl Lane {
+    pub(crate) fn new(rounds: Arc<Rounds>) -> Self {
+        Lane { rounds, queue: Mutex::default(), filled: Notify::new(), settled: Notify::new() }
+    }
+
     /// Queues an operation. The way back is dropped when the incarnation is over.
     pub(crate) fn push(&self, operation: Operation, reply: Reply) {
         let bytes = operation.bytes();
@@ -64,9 +60,10 @@ impl Lane {
         }
         queue.bytes += bytes + QUEUED_BYTES;
         queue.waiting.push_back(Queued { operation, bytes, reply });
-        let is_filled = queue.waiting.len() == queue.awaited;
+        self.rounds.count_waiting();
+        let is_first = queue.waiting.len() == 1;
         drop(queue);
-        if is_filled {
+        if is_first {
             self.filled.notify_one();
         }
     }
@@ -106,43 +103,36 @@ impl Lane {
     async fn send(&self, groups: &Groups, group: InboxGroup, owner: Owner) {
         let (mut number, mut most) = (OperationNumber(1), BATCH_OPERATIONS_MAX);
         loop {
-            self.filled_with(1).await;
+            let turn = self.rounds.turn(self.filled(most).await).await;
             let (operations, replies, bytes) = self.next_batch(most);
-            let (began, mut in_flight) = (Instant::now(), operations.len());
+            self.rounds.count_sent(&turn, operations.len());
             let proposal = Proposal::of(&Step::Batch(Batch { owner, number, operations }));
-            if let Some(proposal) = proposal {
-                let StepOutcome::Batch(outcomes) = steps::settle(groups, group, &proposal).await else {
+            let outcome = OptionFuture::from(proposal.as_ref().map(|step| steps::settle(groups, group, step))).await;
+            self.rounds.settle(turn);
+            match outcome {
+                Some(StepOutcome::Batch(outcomes)) => {
+                    number.0 += 1;
+                    most = operations_after(&outcomes);
+                    replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| drop(reply.send(Ok(outcome))));
+                }
+                Some(_) => {
                     return tracing::warn!(%group, incarnation = %owner.incarnation, "an inbox group refuses this incarnation");
-                };
-                number.0 += 1;
-                most = operations_after(&outcomes);
-                in_flight += self.queue.lock().waiting.len();
-                replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| drop(reply.send(Ok(outcome))));
-            } else {
+                }
                 // One operation that no entry can carry. It must not hold up those behind it.
-                replies.into_iter().for_each(|reply| drop(reply.send(Err(InboxError::Unavailable))));
+                None => replies.into_iter().for_each(|reply| drop(reply.send(Err(InboxError::Unavailable)))),
             }
             self.queue.lock().bytes -= bytes;
             self.settled.notify_waiters();
-            self.gather(in_flight.min(most), began.elapsed()).await;
         }
     }
 
-    /// Waits until most of what was in flight is here again, and at most half as long as the last batch took.
-    async fn gather(&self, in_flight: usize, took: Duration) {
-        let awaited = (in_flight * 3 / 4).min(GATHERED_ENOUGH);
-        let _ = timeout(GATHER_WITHIN.min(took / 2), self.filled_with(awaited)).await;
-    }
-
-    async fn filled_with(&self, operations: usize) {
-        let is_filled = || {
-            let mut queue = self.queue.lock();
-            queue.awaited = operations;
-            queue.waiting.len() >= operations || queue.bytes >= BATCH_BYTES_MAX
-        };
-        while !is_filled() {
+    /// Waits for an operation. True when a batch of so many is full already.
+    async fn filled(&self, most: usize) -> bool {
+        while self.queue.lock().waiting.is_empty() {
             self.filled.notified().await;
         }
+        let queue = self.queue.lock();
+        queue.waiting.len() >= most || queue.bytes >= BATCH_BYTES_MAX
     }
 
     /// The operations of a batch, their ways back, and what they count in the queue.
@@ -178,33 +168,11 @@ mod tests {
 
     #[test]
     fn a_batch_is_bounded_by_count_and_by_bytes_and_a_large_operation_goes_alone() {
-        let lane = Lane::default();
+        let lane = Lane::new(Arc::new(Rounds::new()));
         for bytes in [1, 1, 1, 1, BATCH_BYTES_MAX, 1] {
             lane.push(Operation::Unsubscribe(Attachment(1), vec!["f".repeat(bytes)]), oneshot::channel().0);
         }
         assert_eq!([(); 5].map(|()| lane.next_batch(3).0.len()), [3, 1, 1, 1, 0]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_lane_waits_for_most_of_those_it_has_answered_but_not_for_long_nor_for_a_lone_one() {
-        let waited_ms = async |in_flight, took_ms, returning| {
-            let (lane, began) = (Lane::default(), Instant::now());
-            let come_back = async {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-                for _ in 0..returning {
-                    lane.push(Operation::Progress(Vec::new()), oneshot::channel().0);
-                }
-            };
-            let gathered = async {
-                lane.gather(in_flight, Duration::from_millis(took_ms)).await;
-                began.elapsed().as_millis()
-            };
-            tokio::join!(gathered, come_back).0
-        };
-        assert_eq!(waited_ms(1, 6, 0).await, 0);
-        assert_eq!(waited_ms(16, 6, 12).await, 1);
-        assert_eq!(waited_ms(16, 6, 11).await, 3);
-        assert_eq!(waited_ms(16, 1000, 0).await, GATHER_WITHIN.as_millis());
     }
 
     #[test]

@@ -10,6 +10,7 @@ pub(crate) mod pages;
 pub(crate) mod proposer;
 pub(crate) mod reads;
 pub(crate) mod relay;
+pub(crate) mod rounds;
 pub(crate) mod routes;
 pub(crate) mod steps;
 pub(crate) mod storage;

@@ -1,0 +1,162 @@
+//! When the lanes of one incarnation send: together, so that their entries share packets and syncs on every node.
+//!
+//! An entry costs as much as some fifty messages. Publishers that were just acknowledged come back within moments, so the next
+//! round waits briefly for them. Otherwise the first to return would take an entry of its own.
+
+use crate::inboxes::bounds::{GATHER_WITHIN, GATHERED_ENOUGH, ROUND_OPEN_FOR, ROUND_WITHIN};
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
+
+/// See the module.
+pub(crate) struct Rounds {
+    latest: Mutex<Round>,
+    /// Operations in all lanes that no batch has yet.
+    waiting: AtomicUsize,
+    /// With so many the next round need not wait for more.
+    awaited: AtomicUsize,
+    changed: Notify,
+}
+
+struct Round {
+    number: u64,
+    began: Instant,
+    /// The next round may begin then, whatever is still missing.
+    ends_by: Instant,
+    under_way: usize,
+    /// Operations in its batches, until the first is settled.
+    operations: Option<usize>,
+}
+
+/// One batch's part in a round.
+pub(crate) struct Turn(u64);
+
+impl Rounds {
+    pub(crate) fn new() -> Self {
+        let now = Instant::now();
+        let latest = Mutex::new(Round { number: 0, began: now, ends_by: now, under_way: 0, operations: None });
+        Rounds { latest, waiting: AtomicUsize::new(0), awaited: AtomicUsize::new(0), changed: Notify::new() }
+    }
+
+    /// Counts an operation, before a batch can take it.
+    pub(crate) fn count_waiting(&self) {
+        if self.waiting.fetch_add(1, SeqCst) + 1 == self.awaited.load(SeqCst) {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Waits until a batch may leave. A full one does not wait for more operations.
+    pub(crate) async fn turn(&self, is_full: bool) -> Turn {
+        let found = self.latest.lock().number;
+        loop {
+            let changed = self.changed.notified();
+            match self.try_turn(found, is_full) {
+                Ok(turn) => return turn,
+                Err(ends_by) => drop(timeout_at(ends_by, changed).await),
+            }
+        }
+    }
+
+    fn try_turn(&self, found: u64, is_full: bool) -> Result<Turn, Instant> {
+        let (mut round, now) = (self.latest.lock(), Instant::now());
+        let is_open = round.operations.is_some() && (round.number != found || now < round.began + ROUND_OPEN_FOR);
+        if !is_open {
+            let is_gathered = is_full || self.waiting.load(SeqCst) >= self.awaited.load(SeqCst);
+            if now < round.ends_by && (round.under_way > 0 || !is_gathered) {
+                return Err(round.ends_by);
+            }
+            let (number, ends_by) = (round.number + 1, now + ROUND_WITHIN);
+            *round = Round { number, began: now, ends_by, under_way: 0, operations: Some(0) };
+            self.changed.notify_waiters();
+        }
+        round.under_way += 1;
+        Ok(Turn(round.number))
+    }
+
+    /// The batch has taken so many operations.
+    pub(crate) fn count_sent(&self, turn: &Turn, operations: usize) {
+        self.waiting.fetch_sub(operations, SeqCst);
+        let mut round = self.latest.lock();
+        if round.number == turn.0 {
+            round.operations = round.operations.map(|others| others + operations);
+        }
+    }
+
+    /// The batch has its outcome, and its publishers have not heard of it yet. The next round waits until most of what was in
+    /// flight is here again, and at most half as long as this one took.
+    pub(crate) fn settle(&self, Turn(number): Turn) {
+        let mut round = self.latest.lock();
+        if round.number != number {
+            return;
+        }
+        if let Some(operations) = round.operations.take() {
+            let in_flight = operations + self.waiting.load(SeqCst);
+            self.awaited.store((in_flight * 3 / 4).min(GATHERED_ENOUGH), SeqCst);
+        }
+        round.under_way -= 1;
+        if round.under_way == 0 {
+            let now = Instant::now();
+            round.ends_by = now + GATHER_WITHIN.min((now - round.began) / 2);
+            self.changed.notify_waiters();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+    use tokio::{join, time::sleep};
+
+    /// A lane that gets operations at one millisecond, and whose batch takes so long. Returns when the batch left.
+    async fn lane(rounds: &Rounds, at_ms: u64, operations: usize, takes_ms: u64) -> u128 {
+        let began = Instant::now();
+        sleep(Duration::from_millis(at_ms)).await;
+        (0..operations).for_each(|_| rounds.count_waiting());
+        let turn = rounds.turn(false).await;
+        let left = began.elapsed().as_millis();
+        rounds.count_sent(&turn, operations);
+        sleep(Duration::from_millis(takes_ms)).await;
+        rounds.settle(turn);
+        left
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lanes_that_miss_a_round_leave_together_when_its_last_batch_is_settled() {
+        let all = &Rounds::new();
+        let left = join!(lane(all, 0, 1, 3), lane(all, 0, 1, 5), lane(all, 1, 3, 1), lane(all, 4, 3, 1));
+        assert_eq!(left, (0, 0, 5, 5));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_that_does_not_answer_holds_the_others_up_once_and_briefly() {
+        let all = &Rounds::new();
+        let left = join!(lane(all, 0, 1, 52), lane(all, 1, 1, 2), lane(all, 50, 1, 5), lane(all, 51, 3, 1));
+        assert_eq!(left, (0, ROUND_WITHIN.as_millis(), 50, 55), "its late answer ends no other round");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_round_waits_for_most_of_those_just_answered_but_not_for_long_nor_for_a_lone_one() {
+        let waited_ms = async |in_flight, took_ms, returning| {
+            let all = &Rounds::new();
+            lane(all, 0, in_flight, took_ms).await;
+            join!(lane(all, 0, 1, 1), lane(all, 1, returning, 1)).0
+        };
+        assert_eq!(waited_ms(1, 6, 1).await, 0);
+        assert_eq!(waited_ms(16, 6, 11).await, 1);
+        assert_eq!(waited_ms(16, 6, 10).await, 3);
+        assert_eq!(waited_ms(16, 1000, 1).await, GATHER_WITHIN.as_millis());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_batch_waits_for_no_more_operations() {
+        let all = &Rounds::new();
+        lane(all, 0, 16, 6).await;
+        let began = Instant::now();
+        all.turn(true).await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+}
