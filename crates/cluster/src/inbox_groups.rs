@@ -65,6 +65,15 @@ impl ClusterState {
         self.inbox_groups.as_ref().and_then(|inboxes| inboxes.first_voters.get(&group)).map_or(&[], Vec::as_slice)
     }
 
+    /// The replicas of a partition's group or inbox group, in the order in which they are to lead it. Inbox groups on the same
+    /// nodes have the same order: the entries of one leader share packets and syncs.
+    #[must_use]
+    pub fn preferred_leaders(&self, group: GroupId) -> &[NodeId] {
+        let own = group.placed_with().map_or(&[][..], |partition| self.replicas_of(partition));
+        let is_alike = |other: &&Vec<NodeId>| other.len() == own.len() && other.iter().all(|node| own.contains(node));
+        group.as_inboxes().and_then(|_| self.placement().values().find(is_alike)).map_or(own, Vec::as_slice)
+    }
+
     /// Whether the group's leader has yet to confirm that its voters are those of the placement.
     #[must_use]
     pub fn awaits_confirmation(&self, group: GroupId) -> bool {

@@ -86,7 +86,7 @@ impl PlacementReconciler {
         let (replicas, unconfirmed, preferred) = {
             let applied = self.replication.groups().cluster().replica().read();
             let replicas = applied.state.replicas_of(partition).to_vec();
-            let preferred = leader_of(&applied.state, &replicas);
+            let preferred = leader_of(&applied.state, applied.state.preferred_leaders(handle.id()));
             (replicas, applied.state.awaits_confirmation(handle.id()), preferred)
         };
         let Some(preferred) = preferred else { return };
@@ -226,7 +226,7 @@ impl PlacementReconciler {
     }
 }
 
-/// Who is to lead a partition: the first of its replicas that is not drained, or the first where all are.
+/// Who is to lead a group: the first of its replicas that is not drained, or the first where all are.
 fn leader_of(state: &ClusterState, replicas: &[NodeId]) -> Option<NodeId> {
     let serves = replicas.iter().find(|node| !state.is_draining(**node));
     serves.or(replicas.first()).copied()

@@ -11,7 +11,10 @@ const OLD: NodeId = NodeId(1);
 const NEW: NodeId = NodeId(2);
 
 fn two_members() -> Cluster {
-    let mut cluster = Cluster::new();
+    with_second_member(Cluster::new())
+}
+
+fn with_second_member(mut cluster: Cluster) -> Cluster {
     let (name, addresses) = (NodeName("n2".to_owned()), NodeAddresses::default());
     cluster.apply(ClusterChange::AddMember { name, directory: directory(2), addresses });
     cluster
@@ -56,6 +59,17 @@ fn only_first_voters_may_begin_a_log_and_nobody_once_there_is_one() {
     assert_eq!(cluster.state.first_voters(INBOXES), [OLD]);
     cluster.apply(confirm(GroupId::inboxes(INBOXES), &[NEW]));
     assert_eq!(cluster.state.first_voters(INBOXES), []);
+}
+
+#[test]
+fn inbox_groups_on_the_same_nodes_have_one_leader_and_partitions_keep_their_own() {
+    let mut cluster = with_second_member(Cluster::founded(3, Vec::new()));
+    for (partition, replicas) in [(PartitionId(1), vec![NEW, OLD]), (PartitionId(2), vec![OLD, NEW])] {
+        assert_eq!(cluster.apply(ClusterChange::SetPlacement { partition, replicas }), ClusterOutcome::Done);
+    }
+    let leader = |group| cluster.state.preferred_leaders(group)[0];
+    assert_eq!([0, 1, 2].map(|group| leader(GroupId::inboxes(InboxGroup(group)))), [OLD, NEW, NEW]);
+    assert_eq!([0, 1, 2].map(|partition| leader(GroupId::partition(PartitionId(partition)))), [OLD, NEW, OLD]);
 }
 
 #[test]

@@ -16,7 +16,6 @@ use rollcall_cluster::{
     Managed, ManagedChange, NOTE_BYTES_MAX, NodeAddresses, PasswordHash, Policy, Role, ScramKeys, User,
 };
 use rollcall_types::{ClusterTime, Incarnation, LogIndex, NodeId, NodeName, PartitionId};
-use std::collections::BTreeMap;
 
 pub(crate) fn user(username: &str, role: Role) -> User {
     User { username: username.to_owned(), password_hash: "$argon2id$v=19$stored".to_owned(), role }
@@ -63,6 +62,10 @@ impl Cluster {
     }
 
     fn with_policies(policies: Vec<Policy>) -> Self {
+        Cluster::founded(1, policies)
+    }
+
+    pub(crate) fn founded(partitions: u16, policies: Vec<Policy>) -> Self {
         let member = FoundingMember {
             id: NodeId(1),
             name: NodeName("n1".to_owned()),
@@ -72,11 +75,11 @@ impl Cluster {
         let founding = Founding {
             cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
             name: "main".to_owned(),
-            partitions: 1,
+            partitions,
             replicas: 1,
             lease_ms: 4000,
             members: vec![member],
-            placement: BTreeMap::from([(PartitionId(0), vec![NodeId(1)])]),
+            placement: (0..partitions).map(|partition| (PartitionId(partition), vec![NodeId(1)])).collect(),
             users: vec![user("root", Role::Admin)],
             policies,
             offline_record_keep_s: 60,
