@@ -139,6 +139,13 @@ pub enum ClusterChange {
         /// Its voters.
         replicas: Vec<NodeId>,
     },
+    /// Allows all groups to write this format. There is no rollback afterwards. Since format version 7.
+    AdoptFormat {
+        /// The format.
+        version: u8,
+        /// The members that agreed. Nothing changes if the cluster has other members.
+        asked: BTreeSet<NodeId>,
+    },
 }
 
 impl ClusterChange {
@@ -146,6 +153,7 @@ impl ClusterChange {
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
+            ClusterChange::AdoptFormat { version, .. } => *version,
             ClusterChange::FoundInboxes { .. } | ClusterChange::ConfirmInboxes { .. } => 6,
             ClusterChange::RealTime { .. } => 5,
             ClusterChange::Liveness(_) => 4,
@@ -303,6 +311,7 @@ impl fmt::Display for ClusterChange {
             ClusterChange::ConfirmPlacement { partition, replicas } => {
                 write!(f, "partition {partition} is held by {replicas:?}")
             }
+            ClusterChange::AdoptFormat { version, .. } => write!(f, "adopt format {version}"),
             ClusterChange::FoundInboxes { .. } => f.write_str("found the inbox groups"),
             ClusterChange::ConfirmInboxes { group, replicas } => {
                 write!(f, "inbox group {group} is held by {replicas:?}")

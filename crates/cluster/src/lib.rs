@@ -13,6 +13,7 @@
 mod access;
 mod clock;
 mod command;
+mod format;
 pub mod formation;
 mod inbox_groups;
 mod introduction;
@@ -39,6 +40,7 @@ pub use access::scram_keys::{SCRAM_KEY_BYTES, ScramKeys};
 pub use access::{AccessState, BLOCK_RULES_MAX, TOKENS_MAX};
 pub use clock::ClusterClock;
 pub use command::{ClusterChange, ClusterCommand, Founding, FoundingError, FoundingMember};
+pub use format::{FIRST_ADOPTED_FORMAT, Section};
 pub use formation::{Formation, FormedCluster, FoundingPlan, Hello, KnownMember, SeedAnswer};
 pub use inbox_groups::InboxGroups;
 pub use introduction::{Introduction, Objection};

@@ -69,6 +69,9 @@ pub struct ClusterState {
     /// Stored behind that, once they are founded.
     #[serde(skip)]
     pub(crate) inbox_groups: Option<InboxGroups>,
+    /// Stored as a [`crate::Section`].
+    #[serde(skip)]
+    pub(crate) adopted_format: Option<u8>,
 }
 
 /// The door: commands.
@@ -109,6 +112,7 @@ impl ClusterState {
             }
             ClusterChange::FoundInboxes { asked } => Ok(self.found_inboxes(&asked)),
             ClusterChange::ConfirmInboxes { group, replicas } => Ok(self.confirm(GroupId::inboxes(group), &replicas)),
+            ClusterChange::AdoptFormat { version, asked } => Ok(self.adopt_format(version, &asked)),
             ClusterChange::Manage(managed) => self.manage(*managed),
             ClusterChange::RegisterCertificate { id, certificate } => {
                 self.not_restoring()?;
@@ -261,6 +265,9 @@ impl ClusterState {
     /// of the later ones.
     #[must_use]
     pub fn format_version_in_use(&self) -> u8 {
+        if let Some(adopted) = self.adopted_format {
+            return adopted;
+        }
         match (self.real_time.is_unused(), self.liveness.is_unused()) {
             _ if self.inbox_groups.is_some() => 6,
             (false, _) => 5,

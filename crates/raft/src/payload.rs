@@ -12,17 +12,19 @@ pub const PARTITION_FORMAT_VERSION: u8 = 6;
 /// The newest version of commands of a partition, batches of them and their outcomes. One is written under the oldest
 /// version that can say it ([`rollcall_presence::PartitionCommand::format_version`]): those that came first have version 1
 /// for ever.
-pub const COMMAND_FORMAT_VERSION: u8 = 6;
+pub const COMMAND_FORMAT_VERSION: u8 = 7;
 /// The version of entries of a partition, their outcomes and its snapshot, where they refer to a backup. An earlier program
 /// must refuse these: it would take what it knows of them for the whole, and go on with another state than the others.
 pub const BACKUP_FORMAT_VERSION: u8 = 3;
 /// The newest version of changes of the cluster, their outcomes, and the snapshot of the cluster group. Each is written
 /// under the oldest version that can say it.
-pub const CLUSTER_FORMAT_VERSION: u8 = 6;
+pub const CLUSTER_FORMAT_VERSION: u8 = 7;
 /// The version of a snapshot of the cluster group that holds access rules but no backup.
 pub const ACCESS_FORMAT_VERSION: u8 = 2;
 
-/// The version that brought inbox groups: of their founding, of all that they store, and of what partitions keep for them.
+/// The version from which snapshots end in a list of sections. It brought queue policies to inbox groups.
+pub const SECTIONS_FORMAT_VERSION: u8 = rollcall_cluster::FIRST_ADOPTED_FORMAT;
+/// The version that brought inbox groups: of their founding, of most that they store, and of what partitions keep for them.
 pub const INBOX_FORMAT_VERSION: u8 = 6;
 /// The version of snapshots that record how far real time is ahead, and of what notes it.
 pub const REAL_TIME_FORMAT_VERSION: u8 = 5;

@@ -23,7 +23,7 @@ use crate::{
         waiters::FanOutSink,
     },
     retained::client::RetainedClient,
-    writes::{cluster_client::ClusterClient, inbox_founding, presence_client::PresenceClient},
+    writes::{cluster_client::ClusterClient, format_adoption, presence_client::PresenceClient},
 };
 use futures_util::future::BoxFuture;
 use rollcall_contracts::{ConnectionEnding, InboxRouteSink, PeerLinks};
@@ -100,7 +100,7 @@ impl Replication {
             let retained = Arc::new(RetainedClient::new(Arc::clone(&groups), Arc::clone(&reader)));
             let inboxes = Arc::new(InboxClient::new(Arc::clone(&groups), &points));
             let cluster = Arc::new(ClusterClient::new(Arc::clone(&groups)));
-            tasks.spawn(until(stop.clone(), inbox_founding::run(Arc::clone(&groups), Arc::clone(&cluster))));
+            tasks.spawn(until(stop.clone(), format_adoption::run(Arc::clone(&groups), Arc::clone(&cluster))));
             let states = StateReads::new(Arc::clone(&groups), Arc::clone(&points), Arc::clone(&reader));
             let restore = RestoreClient::new(Arc::clone(&groups));
             let questions = Arc::new(Queries::new(Arc::clone(&groups), Arc::clone(&reader), stop.clone()));
@@ -218,13 +218,9 @@ impl Replication {
         self.tasks.spawn(until(self.stop.clone(), Arc::clone(&self.inbox_routes).run(sink)));
     }
 
-    /// Founds the inbox groups now, if all members are ready for them. Otherwise the cluster group's leader does, once they are.
+    /// Creates the inbox groups and adopts the newest format, if all members agree. Otherwise the cluster group's leader retries.
     pub fn found_inboxes(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            if let Err(why) = inbox_founding::found(&self.groups, &self.cluster).await {
-                tracing::info!(%why, "persistent sessions are not replicated yet");
-            }
-        })
+        Box::pin(format_adoption::attempt_all(&self.groups, &self.cluster))
     }
 
     /// Hands over what this node leads, and waits a bounded time for others to lead.

@@ -15,7 +15,7 @@ use rollcall_cluster::{
 use rollcall_storage::{Entry, EntryPayload};
 use rollcall_test_stored_bytes::{hex, stored_in};
 use rollcall_types::{BackupId, ClusterTime, LogIndex, NodeId, PartitionId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[test]
 fn the_cluster_groups_log_of_format_1_is_applied_as_ever() {
@@ -123,6 +123,23 @@ fn inbox_groups_come_with_the_snapshot_of_the_cluster_group_in_format_6() {
     let snapshot = Replicated::encode(&state).unwrap();
     let stored = stored_in(6, "cluster-inboxes", &[("the state with inbox groups", snapshot.clone())]);
     assert_eq!((hex(&snapshot), snapshot[0]), (hex(&stored[0]), 6), "it is written in another way");
+    assert_eq!(<ClusterState as Replicated>::decode(&stored[0]).unwrap(), state);
+}
+
+#[test]
+fn the_snapshot_of_the_cluster_group_ends_in_sections_in_format_7() {
+    let (mut state, asked) = (ClusterState::default(), BTreeSet::from([NodeId(1)]));
+    let changes = [
+        ClusterChange::Form(Box::new(founding())),
+        ClusterChange::FoundInboxes { asked: asked.clone() },
+        ClusterChange::AdoptFormat { version: 7, asked },
+    ];
+    for (index, change) in (1..).zip(changes) {
+        Replicated::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
+    }
+    let snapshot = Replicated::encode(&state).unwrap();
+    let stored = stored_in(7, "cluster-sections", &[("the state with an adopted format", snapshot.clone())]);
+    assert_eq!((hex(&snapshot), snapshot[0]), (hex(&stored[0]), 7), "it is written in another way");
     assert_eq!(<ClusterState as Replicated>::decode(&stored[0]).unwrap(), state);
 }
 

@@ -110,3 +110,15 @@ fn what_format_6_says_of_inbox_groups_is_read_and_written_as_ever() {
     }
     hold_in(6, "inbox-groups", &[("in the middle of a move", cluster.state.inbox_groups().unwrap().clone())]);
 }
+
+#[test]
+fn format_7_is_adopted_after_the_inbox_groups_and_only_if_every_member_agreed() {
+    let adopt = |asked: &[NodeId]| ClusterChange::AdoptFormat { version: 7, asked: asked.iter().copied().collect() };
+    let mut cluster = two_members();
+    assert_eq!(cluster.apply(adopt(&[OLD, NEW])), ClusterOutcome::Unchanged);
+    cluster.apply(found());
+    assert_eq!(cluster.apply(adopt(&[OLD])), ClusterOutcome::Unchanged);
+    assert_eq!(cluster.apply(adopt(&[OLD, NEW])), ClusterOutcome::Done);
+    assert_eq!(cluster.state.format_version_in_use(), 7);
+    hold_in(7, "format-changes", &[("format 7 is adopted", adopt(&[OLD, NEW]))]);
+}

@@ -154,6 +154,7 @@ fn every_change_of_format_1_is_read_and_written_as_ever() {
         | ClusterChange::Restore(_)
         | ClusterChange::Liveness(_)
         | ClusterChange::FoundInboxes { .. }
+        | ClusterChange::AdoptFormat { .. }
         | ClusterChange::ConfirmInboxes { .. }
         | ClusterChange::RealTime { .. } => "change: of a later format",
     });

@@ -19,7 +19,7 @@ use crate::{
         hosted::{Hosted, HostedInboxes},
         stores::StartRaft,
     },
-    payload::{CLUSTER_FORMAT_VERSION, FORMAT_VERSION_READ_BY_ALL, INBOX_FORMAT_VERSION},
+    payload::{CLUSTER_FORMAT_VERSION, FORMAT_VERSION_READ_BY_ALL, INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
     reads::{heard_endings::HeardEndings, live_nodes::Living},
     replica::Position,
 };
@@ -60,6 +60,8 @@ pub struct Groups {
     inboxes: ArcSwap<BTreeMap<InboxGroup, Arc<HostedInboxes>>>,
     /// Of the cluster state; here, so that no message waits for a look at it.
     inboxes_founded: AtomicBool,
+    /// The format that the cluster state has adopted, cached for the same reason.
+    adopted_format: AtomicU8,
     topology: ArcSwap<Topology>,
     hints: BTreeMap<GroupId, AtomicU64>,
     turn: AtomicUsize,
@@ -92,6 +94,7 @@ impl Groups {
         let placed = partitions.chain(InboxGroup::all(topology.partitions).map(GroupId::inboxes));
         let hints = placed.map(|group| (group, AtomicU64::new(0))).collect();
         let inboxes_founded = AtomicBool::new(cluster.replica.read().state.inbox_groups().is_some());
+        let adopted_format = AtomicU8::new(cluster.replica.read().state.format_version_in_use());
         Ok(Arc::new(Groups {
             me,
             connections,
@@ -101,6 +104,7 @@ impl Groups {
             hosted: ArcSwap::default(),
             inboxes: ArcSwap::default(),
             inboxes_founded,
+            adopted_format,
             topology: ArcSwap::from_pointee(topology),
             hints,
             turn: AtomicUsize::new(0),
@@ -133,6 +137,9 @@ impl Groups {
     /// kept open.
     #[must_use]
     pub fn writes(&self, version: u8) -> bool {
+        if version >= SECTIONS_FORMAT_VERSION {
+            return version <= self.adopted_format.load(Ordering::SeqCst);
+        }
         // Right after a start no member has reported its version yet, but the log shows it.
         version <= self.format_version_max()
             && (version <= self.read_by_all.load(Ordering::Relaxed)
@@ -142,7 +149,18 @@ impl Groups {
     /// The newest format version that this node is willing to write. Once inbox groups are founded, there is no way back to keep.
     pub(crate) fn format_version_max(&self) -> u8 {
         let configured = self.config.format_version_max.min(CLUSTER_FORMAT_VERSION);
-        if self.inboxes_founded() { configured.max(INBOX_FORMAT_VERSION) } else { configured }
+        let in_use = self.adopted_format.load(Ordering::SeqCst).max(INBOX_FORMAT_VERSION);
+        if self.inboxes_founded() { configured.max(in_use) } else { configured }
+    }
+
+    /// Waits until the cluster has adopted this format, which must be 7 or later. [`Self::writes`] is true afterwards.
+    pub async fn until_format_adopted(&self, version: u8) {
+        let mut watch = self.cluster.replica.watch();
+        while self.cluster.replica.read().state.format_version_in_use() < version {
+            // The sender lives as long as `self`.
+            let _ = watch.changed().await;
+        }
+        self.adopted_format.fetch_max(version, Ordering::SeqCst);
     }
 
     /// The last entry of each log that the node is known to have had, of the groups that are led here.

@@ -11,7 +11,7 @@ use crate::{
     config::REAL_TIME_OFF_MS_MAX,
     payload::{
         self, ACCESS_FORMAT_VERSION, BACKUP_FORMAT_VERSION, CLUSTER_FORMAT_VERSION, FORMAT_VERSION,
-        INBOX_FORMAT_VERSION, LIVENESS_FORMAT_VERSION, PayloadError, REAL_TIME_FORMAT_VERSION,
+        LIVENESS_FORMAT_VERSION, PayloadError, REAL_TIME_FORMAT_VERSION,
     },
     replica::read_guard::Reading,
 };
@@ -286,7 +286,8 @@ impl Replicated for rollcall_cluster::ClusterState {
     fn encode(&self) -> Result<Vec<u8>, PayloadError> {
         if let Some(inboxes) = self.inbox_groups() {
             let whole = (self, self.access(), self.restore(), self.liveness(), self.real_time(), inboxes);
-            return payload::encode_as(INBOX_FORMAT_VERSION, &whole);
+            let sections = Some(self.sections()).filter(|sections| !sections.is_empty());
+            return payload::encode_with_tail_as(self.format_version_in_use(), &whole, sections.as_ref());
         }
         if !self.real_time().is_unused() {
             let whole = (self, self.access(), self.restore(), self.liveness(), self.real_time());
@@ -306,9 +307,9 @@ impl Replicated for rollcall_cluster::ClusterState {
         match payload::version(bytes, CLUSTER_FORMAT_VERSION)? {
             (FORMAT_VERSION, body) => payload::decode_body(body),
             (REAL_TIME_FORMAT_VERSION.., body) => {
-                let ((state, access, restore, liveness, real), inboxes) =
-                    payload::decode_body_with_tail::<(Self, _, _, _, _), _>(body)?;
-                let state = state.with_access(access).with_restore(restore);
+                let ((state, access, restore, liveness, real), inboxes, sections) =
+                    payload::decode_body_with_tails::<(Self, _, _, _, _), _, _>(body)?;
+                let state = state.with_access(access).with_restore(restore).with_sections(sections.unwrap_or_default());
                 Ok(state.with_liveness(liveness).with_real_time(real).with_inbox_groups(inboxes))
             }
             (LIVENESS_FORMAT_VERSION, body) => {

@@ -3,7 +3,7 @@
 use crate::{
     config::{FORWARD_HOPS_MAX, PROPOSE_TRY, RETRY_PAUSE},
     groups::Groups,
-    payload::{self, CLUSTER_FORMAT_VERSION, FORMAT_VERSION_READ_BY_ALL, PayloadError},
+    payload::{self, CLUSTER_FORMAT_VERSION, FORMAT_VERSION_READ_BY_ALL, PayloadError, SECTIONS_FORMAT_VERSION},
     replica::Replicated,
     writes::proposer::{ProposeAnswer, write, write_in_term},
 };
@@ -55,6 +55,9 @@ impl ClusterClient {
         let applied = self.groups.cluster().replica.read();
         if version <= applied.state.format_version_in_use() {
             return Some(true);
+        }
+        if version >= SECTIONS_FORMAT_VERSION {
+            return Some(false);
         }
         let others = applied.state.alive_incarnations().filter(|(node, _)| *node != self.groups.me());
         is_read_by(others, version, &self.reads.lock())
@@ -138,6 +141,8 @@ impl ClusterClient {
             return Tried::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers));
         }
         match self.is_read_by_all(change.format_version()) {
+            // Its proposer has asked every member.
+            _ if matches!(change, ClusterChange::AdoptFormat { .. }) => {}
             Some(true) => {}
             Some(false) => return Tried::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers)),
             None => return Tried::Unavailable,

@@ -3,7 +3,7 @@
 pub(crate) mod cluster_client;
 pub(crate) mod encoded_size;
 pub(crate) mod entries;
-pub(crate) mod inbox_founding;
+pub(crate) mod format_adoption;
 pub(crate) mod operations;
 pub(crate) mod presence_client;
 pub(crate) mod proposer;

@@ -1,0 +1,44 @@
+//! The stored format that all members have agreed to write, and the sections that end a snapshot from format 7 on.
+
+use crate::{ClusterOutcome, ClusterState};
+use rollcall_types::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The first format that a cluster adopts with [`crate::ClusterChange::AdoptFormat`].
+pub const FIRST_ADOPTED_FORMAT: u8 = 7;
+
+/// A part of the state that format 7 or a later one added. Stored: add variants only at the end.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Section {
+    /// The adopted format.
+    Format(u8),
+}
+
+impl ClusterState {
+    pub(crate) fn adopt_format(&mut self, version: u8, asked: &BTreeSet<NodeId>) -> ClusterOutcome {
+        let all_agreed = self.members.keys().all(|node| asked.contains(node));
+        if !all_agreed || self.inbox_groups.is_none() || version <= self.format_version_in_use() {
+            return ClusterOutcome::Unchanged;
+        }
+        self.adopted_format = Some(version);
+        ClusterOutcome::Done
+    }
+
+    /// What a snapshot stores after the parts of format 6. Empty until a format is adopted.
+    #[must_use]
+    pub fn sections(&self) -> Vec<Section> {
+        self.adopted_format.map(Section::Format).into_iter().collect()
+    }
+
+    /// Adds the sections of a snapshot.
+    #[must_use]
+    pub fn with_sections(mut self, sections: Vec<Section>) -> Self {
+        for section in sections {
+            match section {
+                Section::Format(version) => self.adopted_format = Some(version),
+            }
+        }
+        self
+    }
+}

@@ -1,0 +1,142 @@
+//! Commits a new stored format once every member has agreed to write it: first the inbox groups, then the newest format.
+//!
+//! Members are asked directly. Heartbeats would not do: a node that is drained, awaits a backup or has just founded its cluster
+//! sends none, and holds replicas all the same.
+
+use crate::{
+    config::{PROPOSE_TRY, RETRY_PAUSE},
+    groups::Groups,
+    payload::{CLUSTER_FORMAT_VERSION, INBOX_FORMAT_VERSION},
+    reads::term_check,
+    writes::cluster_client::ClusterClient,
+};
+use futures_util::future::join_all;
+use rollcall_cluster::{ClusterChange, ClusterOutcome, Member};
+use rollcall_types::{Incarnation, NodeId};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::time::Instant;
+
+/// Longest wait for a member that has never served. It has no way back to lose, and must not keep a new cluster from serving.
+const NEWCOMER_AWAITED: Duration = Duration::from_secs(2);
+/// Longest time for one try.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause between two tries of the cluster group's leader.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The formats that need the agreement of all members, in order.
+const VERSIONS: [u8; 2] = [INBOX_FORMAT_VERSION, CLUSTER_FORMAT_VERSION];
+
+/// Why a format is not adopted.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+enum NotAdopted {
+    #[error("node {0} runs an earlier release, or has cluster.keep_way_back set")]
+    Unwilling(NodeId),
+    #[error("node {0} does not answer; start it, or let it leave")]
+    Absent(NodeId),
+    #[error("the cluster group has not committed the change")]
+    Uncommitted,
+}
+
+/// Retries while this node leads the cluster group. Ends when the newest format is adopted.
+pub(crate) async fn run(groups: Arc<Groups>, cluster: Arc<ClusterClient>) {
+    for version in VERSIONS {
+        tokio::select! {
+            biased;
+            () = until_adopted(&groups, version) => {}
+            () = propose_while_leader(&groups, &cluster, version) => {}
+        }
+    }
+}
+
+/// One attempt for each format, whichever node leads.
+pub(crate) async fn attempt_all(groups: &Groups, cluster: &ClusterClient) {
+    for version in VERSIONS {
+        if let Err(why) = attempt(groups, cluster, version).await {
+            return log(version, &why);
+        }
+    }
+}
+
+async fn propose_while_leader(groups: &Groups, cluster: &ClusterClient, version: u8) {
+    let mut logged = None;
+    loop {
+        tokio::time::sleep(ATTEMPT_INTERVAL).await;
+        let is_formed = groups.cluster().replica.read().state.facts().is_some();
+        if is_formed
+            && groups.cluster().handle.is_leader()
+            && let Err(why) = attempt(groups, cluster, version).await
+            && logged.as_ref() != Some(&why)
+        {
+            log(version, &why);
+            logged = Some(why);
+        }
+    }
+}
+
+fn log(version: u8, why: &NotAdopted) {
+    match version {
+        INBOX_FORMAT_VERSION => tracing::info!(%why, "persistent sessions are not replicated yet"),
+        _ => tracing::info!(%why, version, "the newest stored format is not in use yet"),
+    }
+}
+
+async fn until_adopted(groups: &Groups, version: u8) {
+    match version {
+        INBOX_FORMAT_VERSION => groups.until_inboxes_founded().await,
+        _ => groups.until_format_adopted(version).await,
+    }
+}
+
+/// Succeeds when this node has applied the change, whichever node proposed it.
+async fn attempt(groups: &Groups, cluster: &ClusterClient, version: u8) -> Result<(), NotAdopted> {
+    tokio::select! {
+        biased;
+        () = until_adopted(groups, version) => Ok(()),
+        why = propose(groups, cluster, version) => Err(why),
+        () = tokio::time::sleep(ATTEMPT_TIMEOUT) => Err(NotAdopted::Uncommitted),
+    }
+}
+
+/// Asks the members and proposes, until one of the two fails.
+async fn propose(groups: &Groups, cluster: &ClusterClient, version: u8) -> NotAdopted {
+    if groups.format_version_max() < version {
+        return NotAdopted::Unwilling(groups.me());
+    }
+    let (begun, no_terms) = (Instant::now(), BTreeMap::new());
+    loop {
+        let members = groups.cluster().replica.read().state.members().clone();
+        let others = || members.iter().filter(|(node, _)| **node != groups.me());
+        let replies = join_all(others().map(|(node, _)| term_check::ask(groups, *node, &no_terms))).await;
+        let mut is_complete = true;
+        for ((_, member), (node, reply)) in others().zip(replies) {
+            match agrees(node, member, version, reply.map(|reply| reply.writes)) {
+                Ok(agrees) => is_complete &= agrees,
+                Err(why) => return why,
+            }
+        }
+        if is_complete || begun.elapsed() >= NEWCOMER_AWAITED {
+            let asked = members.keys().copied().collect();
+            let change = match version {
+                INBOX_FORMAT_VERSION => ClusterChange::FoundInboxes { asked },
+                _ => ClusterChange::AdoptFormat { version, asked },
+            };
+            match cluster.change(&change, PROPOSE_TRY).await {
+                Ok(ClusterOutcome::Refused(_)) => return NotAdopted::Uncommitted,
+                // Time for the entry to arrive here, which ends the attempt.
+                Ok(_) | Err(_) => tokio::time::sleep(ATTEMPT_INTERVAL).await,
+            }
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Judges a member by the format that it writes, `None` without an answer. `false`: it may be starting.
+fn agrees(node: NodeId, member: &Member, version: u8, writes: Option<u32>) -> Result<bool, NotAdopted> {
+    match writes {
+        Some(writes) if writes < version.into() => Err(NotAdopted::Unwilling(node)),
+        Some(_) => Ok(true),
+        None if member.leaving => Ok(true),
+        None if member.incarnation == Incarnation(0) => Ok(false),
+        None => Err(NotAdopted::Absent(node)),
+    }
+}
