@@ -11,7 +11,7 @@ use crate::{
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
     metrics::{DropReason, Metrics},
-    publish::{backpressure::Slow, rate_wait::Lines, redispatch::Orphans},
+    publish::{backpressure::Slow, full_queues::OverflowWarnings, rate_wait::Lines, redispatch::Orphans},
     reconcile::Suspects,
     refusals::RefusedLately,
     retained::Retained,
@@ -77,6 +77,7 @@ pub struct Broker {
     /// Messages of publishers without a connection whose verdict is not in, as many as the edge lets in at once.
     pub(crate) publishes: TaskTracker,
     pub(crate) system_topics: SystemTopics,
+    pub(crate) overflow_warnings: OverflowWarnings,
     pub(crate) orphans: Orphans,
     pub(crate) named_groups: NamedGroups,
     pub(crate) session_events: SessionEvents,
@@ -129,6 +130,7 @@ impl Broker {
             moved_away: Notify::new(),
             publishes: TaskTracker::new(),
             system_topics: SystemTopics::default(),
+            overflow_warnings: OverflowWarnings::default(),
             orphans: Orphans::default(),
             named_groups: NamedGroups::default(),
             away: Away::default(),
@@ -271,6 +273,10 @@ impl DeliveryTarget for Broker {
     }
 
     fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> PartTaken {
+        if *part == NodeDelivery::none() {
+            self.place_barriers(&message);
+            return PartTaken::default();
+        }
         let mut slow = Slow::default();
         let unserved = self.deliver(&message, None, part, &mut slow).unserved;
         let (named, others): (Vec<_>, Vec<_>) = unserved.into_iter().partition(|group| part.groups.contains(group));
@@ -280,7 +286,7 @@ impl DeliveryTarget for Broker {
         if wait.is_some() {
             self.metrics.acknowledgements_delayed.increment(1);
         }
-        PartTaken { unserved: named, wait }
+        PartTaken { unserved: named, wait, rejected: slow.is_rejected }
     }
 }
 

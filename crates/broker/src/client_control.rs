@@ -319,7 +319,7 @@ impl ClientControl for Broker {
     }
 
     async fn persistent_session(&self, client_id: &ClientId) -> Result<PersistentSession, ControlError> {
-        self.session_in_inbox(client_id).await?.map(PersistentSession::from).ok_or(ControlError::NoSession)
+        self.describe_session(client_id).await
     }
 
     async fn persistent_sessions(&self, after: Option<ClientId>, limit: usize) -> Result<SessionPage, ControlError> {

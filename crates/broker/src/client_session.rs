@@ -6,6 +6,7 @@
 //!
 //! The lock is held for a few steps of the pure session and nothing else; no other lock is taken under it.
 
+mod full_queue;
 mod inbox;
 mod moving;
 mod retained_first;
@@ -76,6 +77,8 @@ struct Inner {
     kept_until: Option<BootTime>,
     waker: Option<Waker>,
     over: bool,
+    /// Its queue in memory has dropped a message.
+    has_overflowed: bool,
     held_back: Option<Box<HeldBack>>,
     /// While what is retained is being read.
     overtaken: Option<Box<Overtaken>>,

@@ -1,16 +1,19 @@
 //! Settings of the broker.
 
 use rollcall_routing::Strategy;
+use rollcall_types::QueuePolicy;
 
 /// Settings of the broker. 0 switches a limit off where the field says so.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokerConfig {
     /// This node's name in events.
     pub node_name: String,
-    /// Messages waiting for one client; beyond it QoS 0 messages are dropped first, then what is new, and counted.
+    /// Messages waiting for one client; beyond it QoS 0 messages are dropped first, then `queue_policy` applies.
     pub client_queue_messages: usize,
     /// Bytes of the messages waiting for one client; the same happens beyond it.
     pub client_queue_bytes: usize,
+    /// What happens to a message for a full queue.
+    pub queue_policy: QueuePolicy,
     /// Bytes of all messages that wait on this node for clients that are away or slow; beyond it the same happens.
     pub queue_memory_bytes: usize,
     /// Messages one client publishes in a second; 0 = off.
@@ -44,6 +47,7 @@ impl Default for BrokerConfig {
             node_name: String::new(),
             client_queue_messages: 1000,
             client_queue_bytes: 64 * 1024 * 1024,
+            queue_policy: QueuePolicy::DropNewest,
             queue_memory_bytes: usize::MAX,
             client_messages_per_second: 0,
             client_filters: 0,

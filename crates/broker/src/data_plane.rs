@@ -33,11 +33,12 @@ impl DataPlane for Broker {
             PublishError::Quota(refusal)
         })?;
         let origin = WithoutConnection { incarnation, client_id: from.client_id };
-        let published = self.hand_on(&origin, &Arc::new(message), true);
+        let published = self.hand_on_unless_full(&origin, &Arc::new(message), true);
         match self.verdict(published).await {
             PublishVerdict::Accepted { matched } => Ok(PublishTaken { matched }),
             PublishVerdict::NoReceiver => Ok(PublishTaken { matched: false }),
             PublishVerdict::RetainedLimit => Err(PublishError::RetainedLimit),
+            PublishVerdict::QueueFull { .. } => Err(PublishError::QueueFull),
             PublishVerdict::Unavailable { may_have_happened } => Err(PublishError::Unavailable { may_have_happened }),
             PublishVerdict::Failed => Err(PublishError::Unavailable { may_have_happened: true }),
             // Decided above, before the message went its way.

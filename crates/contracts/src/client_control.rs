@@ -66,20 +66,25 @@ pub struct PersistentSession {
     pub queued_messages: u32,
     /// Their bytes.
     pub queued_bytes: u64,
+    /// Messages that it has lost to its full queue.
+    pub dropped_messages: u64,
     /// Seconds that it outlives a connection; `u32::MAX` for ever.
     pub expiry_s: u32,
     /// How long it is still kept; `None` while the client is connected.
     pub expires_in_ms: Option<u64>,
 }
 
-impl From<SessionView> for PersistentSession {
-    fn from(view: SessionView) -> Self {
+impl PersistentSession {
+    /// From the two answers of its inbox group.
+    #[must_use]
+    pub fn new(view: SessionView, dropped_messages: u64) -> Self {
         PersistentSession {
             client_id: view.client_id,
             username: view.username,
             subscriptions: view.subscriptions.len(),
             queued_messages: view.messages,
             queued_bytes: view.bytes,
+            dropped_messages,
             expiry_s: view.expiry_s,
             expires_in_ms: view.expires_in_ms,
         }

@@ -54,6 +54,9 @@ pub enum PublishError {
     /// A limit of retained messages is reached. Not applied; do not retry.
     #[error("a limit of retained messages is reached")]
     RetainedLimit,
+    /// A subscriber's queue is full, and the queue policy is `reject`. Retry later.
+    #[error("a subscriber's queue is full")]
+    QueueFull,
     /// The node serves nobody now: it is starting, stopping or without a lease. Not applied; retry, or on another node.
     #[error("this node serves no clients now")]
     NotServing,

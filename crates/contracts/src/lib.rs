@@ -39,7 +39,9 @@ pub use events::certificate::CertificateEvent;
 pub use events::client::{ClientEvent, EventKind};
 pub use events::gap::{EventsGap, MissingEvents};
 pub use events::progress::EventProgress;
-pub use events::session::{EVENTS_ROOT, SessionEnded, SessionEvent, SubscriptionChange, client_of_event};
+pub use events::session::{
+    EVENTS_ROOT, QueueOverflowed, SessionEnded, SessionEvent, SubscriptionChange, client_of_event,
+};
 pub use health::{LeaseGate, LogLevel, Readiness, ReadinessReport};
 pub use membership::{LeaveError, MemberView, Membership, PartitionView};
 pub use mesh::{CallError, PeerCall, PeerHandler, PeerLinks};
@@ -49,7 +51,8 @@ pub use messages::interests::{
     InterestedMember, Interests,
 };
 pub use messages::publish::{
-    DeliveryTarget, FanOut, NodeDelivery, OwnerLinks, PartTaken, PeerPublisher, PendingAcks, Queueing, Unserved,
+    DeliveryTarget, FanOut, NodeDelivery, OwnerLinks, PartTaken, PeerAcks, PeerPublisher, PendingAcks, Queueing,
+    Unserved,
 };
 pub use messages::retained_store::{RetainError, RetainedPage, RetainedPlace, RetainedReadError, RetainedStore};
 pub use messages::routes::{Announced, InboxRouteProgress, InboxRouteSink, RouteBoard};

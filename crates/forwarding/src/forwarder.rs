@@ -7,14 +7,14 @@
 use crate::{
     local_routes::LocalRoutes,
     remote_routes::{RemoteRoutes, Standing},
-    stream_items::{Items, failed_groups},
+    stream_items::{Items, failed_groups, is_rejection},
 };
 use bytes::Bytes;
 use futures_util::future::{Either, join_all};
 use parking_lot::{Mutex, RwLock};
 use rollcall_contracts::{
-    Announced, FanOut, InboxRouteProgress, InboxRouteSink, NodeDelivery, PeerPublisher, PendingAcks, Queueing,
-    RouteBoard, Unserved,
+    Announced, FanOut, InboxRouteProgress, InboxRouteSink, NodeDelivery, PeerAcks, PeerPublisher, PendingAcks,
+    Queueing, RouteBoard, Unserved,
 };
 use rollcall_mesh::{Mesh, NotQueued, OutgoingStreams, Sent, StreamOpening, Taken};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
@@ -291,8 +291,8 @@ impl PeerPublisher for Forwarder {
         self.routes.remote.read().choose_again(unserved)
     }
 
-    fn has_connected_member(&self, shared: &str) -> bool {
-        self.routes.remote.read().has_connected_member(shared)
+    fn member_homes(&self, shared: &str) -> Vec<(Home, bool)> {
+        self.routes.remote.read().member_homes(shared)
     }
 
     fn inbox_routes_pending(&self) -> Option<Announced> {
@@ -349,21 +349,22 @@ impl PeerPublisher for Forwarder {
 
 /// Queued for these peers, where they are live still.
 fn charge(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Sent>>) -> PendingAcks {
-    PendingAcks { nodes: peers.len(), taken: Box::pin(unserved(peers, sent)) }
+    PendingAcks { nodes: peers.len(), taken: Box::pin(acks(peers, sent)) }
 }
 
-/// The groups that were not served, once every peer has answered or is live no more.
-async fn unserved(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Sent>>) -> Vec<Unserved> {
-    let mut unserved = Vec::new();
+/// Resolves once every peer has answered or is live no more.
+async fn acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Sent>>) -> PeerAcks {
+    let (mut unserved, mut rejected) = (Vec::new(), false);
     for ((peer, part), sent) in peers.into_iter().zip(sent) {
         let answer = match sent {
             Some(sent) => sent.answer().await,
             None => None,
         };
+        rejected |= answer.as_ref().is_some_and(is_rejection);
         let client_hash = part.client_hash;
         let failed = failed_groups(part, answer.as_ref()).into_iter();
         let tried = || BTreeSet::from([Home::Peer(peer)]);
         unserved.extend(failed.map(|group| Unserved { group, tried: tried(), client_hash }));
     }
-    unserved
+    PeerAcks { unserved, rejected }
 }

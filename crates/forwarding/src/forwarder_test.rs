@@ -59,7 +59,7 @@ impl DeliveryTarget for Sessions {
     fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> PartTaken {
         self.came.lock().push((message.topic.clone(), part.clone()));
         let unserved = if *self.has_no_members.lock() { part.groups.clone() } else { Vec::new() };
-        PartTaken { unserved, wait: None }
+        PartTaken { unserved, ..PartTaken::default() }
     }
 }
 
@@ -138,7 +138,7 @@ impl Node {
     async fn publishes(&self, topic: &str) -> Vec<Unserved> {
         let PendingAcks { taken, .. } =
             self.forwarder.clone().publish(message(topic), self.forwarder.spread(topic, QoS::AtLeastOnce, 0)).await;
-        within(taken).await
+        within(taken).await.unserved
     }
 
     fn came(&self) -> Vec<(String, NodeDelivery)> {
@@ -210,7 +210,7 @@ async fn one_that_comes_to_want_a_message_while_it_is_queued_gets_it() {
     assert_eq!(decided.peers, []);
     nodes[1].announces("a").await;
     let charge = nodes[0].forwarder.clone().publish(message("a"), decided.clone()).await;
-    assert_eq!(within(charge.taken).await, []);
+    assert_eq!(within(charge.taken).await.unserved, []);
     assert_eq!(nodes[1].came(), [("a".to_owned(), NodeDelivery::plain())]);
     let all = FanOut { view: None, ..decided };
     assert_eq!(nodes[0].forwarder.clone().publish(message("a"), all).await.nodes, 0, "this is all");
@@ -286,7 +286,7 @@ async fn what_a_node_was_chosen_for_comes_back_when_it_dies() {
     assert!(futures_util::poll!(&mut taken).is_pending(), "it may still take it");
     nodes[0].knows_of(&[(nodes[0].id, 1)], &[(nodes[1].id, 1)]);
     let tried = BTreeSet::from([Home::Peer(nodes[1].id)]);
-    assert_eq!(within(taken).await, [Unserved { group: GROUP.into(), tried: tried.clone(), client_hash: 0 }]);
+    assert_eq!(within(taken).await.unserved, [Unserved { group: GROUP.into(), tried: tried.clone(), client_hash: 0 }]);
     let unserved = Unserved { group: GROUP.into(), tried: BTreeSet::new(), client_hash: 0 };
     assert_eq!(nodes[0].forwarder.choose_again(&unserved), None, "its members are gone");
 }

@@ -46,9 +46,9 @@ fn a_message_goes_on_to_connected_members_first() {
     let mut remote = RemoteRoutes::default();
     set(&mut remote, 0, SHARED, 5, true);
     remote.set_own(SHARED, 0, false, 1);
-    assert!(!remote.has_connected_member(SHARED));
+    assert!(!remote.member_homes(SHARED).iter().any(|(_, is_connected)| *is_connected));
     set(&mut remote, 1, SHARED, 1, false);
-    assert!(remote.has_connected_member(SHARED));
+    assert!(remote.member_homes(SHARED).iter().any(|(_, is_connected)| *is_connected));
     let mut unserved = Unserved { group: SHARED.into(), tried: BTreeSet::new(), client_hash: 0 };
     for home in [1, 0].map(|group| Home::Inboxes(InboxGroup(group))) {
         assert_eq!(remote.choose_again(&unserved), Some(home));

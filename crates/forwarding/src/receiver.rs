@@ -34,10 +34,12 @@ impl StreamReceiver {
         };
         take_off(&mut message.properties, waited);
         self.received.increment(1);
-        let PartTaken { unserved, wait } = self.broker.deliver_part(Arc::new(message), part);
+        let PartTaken { unserved, wait, rejected } = self.broker.deliver_part(Arc::new(message), part);
         // A group that goes on to another node takes its time anyway.
         match wait {
-            _ if !unserved.is_empty() => Taken::Answered(stream_items::not_served(part, &unserved)),
+            _ if !unserved.is_empty() || rejected => {
+                Taken::Answered(stream_items::not_served(part, &unserved, rejected))
+            }
             Some(wait) => Taken::Slowly(wait),
             None => Taken::Yes,
         }

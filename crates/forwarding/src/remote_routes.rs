@@ -94,8 +94,8 @@ impl RemoteRoutes {
         }
     }
 
-    pub(crate) fn has_connected_member(&self, shared: &str) -> bool {
-        self.routes.group(shared, QoS::AtLeastOnce).is_some_and(Group::has_connected)
+    pub(crate) fn member_homes(&self, shared: &str) -> Vec<(Home, bool)> {
+        self.routes.group(shared, QoS::AtLeastOnce).into_iter().flat_map(Group::members).collect()
     }
 
     /// Who gets a message: homes with plain subscribers, and one home of each shared group that has members elsewhere. Who

@@ -54,9 +54,16 @@ impl Items {
 }
 
 /// What to answer when these groups of a part were not served.
-pub(crate) fn not_served(part: &NodeDelivery, unserved: &[Arc<str>]) -> Bytes {
+pub(crate) fn not_served(part: &NodeDelivery, unserved: &[Arc<str>], rejected: bool) -> Bytes {
     let failed = |(place, group)| unserved.contains(group).then(|| u32::try_from(place).ok()).flatten();
-    Bytes::from(NotServed { groups: part.groups.iter().enumerate().filter_map(failed).collect() }.encode_to_vec())
+    Bytes::from(
+        NotServed { groups: part.groups.iter().enumerate().filter_map(failed).collect(), rejected }.encode_to_vec(),
+    )
+}
+
+/// Whether a peer's answer rejects the publish.
+pub(crate) fn is_rejection(answer: &Bytes) -> bool {
+    !answer.is_empty() && NotServed::decode(answer.clone()).is_ok_and(|answer| answer.rejected)
 }
 
 /// The groups of a part that a peer did not serve, by its answer; all of them when it is live no more.
@@ -95,7 +102,8 @@ mod tests {
         assert_eq!(failed_groups(sent.clone(), Some(&Bytes::new())), []);
         assert_eq!(failed_groups(sent.clone(), None), sent.groups, "it is live no more");
         let unserved = [sent.groups[2].clone(), sent.groups[0].clone()];
-        let answer = not_served(&sent, &unserved);
+        let answer = not_served(&sent, &unserved, false);
+        assert!(!is_rejection(&answer) && is_rejection(&not_served(&sent, &[], true)));
         assert_eq!(failed_groups(sent.clone(), Some(&answer)), [sent.groups[0].clone(), sent.groups[2].clone()]);
         assert_eq!(failed_groups(part(&groups[..1]), Some(&answer)), [sent.groups[0].clone()], "no such place");
         assert_eq!(failed_groups(sent.clone(), Some(&Bytes::from_static(b"\xff"))), sent.groups);

@@ -339,6 +339,11 @@ impl From<PublishError> for Problem {
                 "retained_limit",
                 "a limit of retained messages is reached: their number, or the size of one",
             ),
+            PublishError::QueueFull => Problem::new(
+                StatusCode::TOO_MANY_REQUESTS,
+                "queue_full",
+                "a subscriber's queue is full and limits.queue_full is \"reject\"; retry later",
+            ),
             PublishError::NotServing => Problem::from(StatusError::NotReady),
             PublishError::Unavailable { may_have_happened } => Problem::not_applied(may_have_happened),
         }

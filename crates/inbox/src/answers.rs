@@ -67,6 +67,15 @@ impl InboxState {
             }
             Query::Pressure(topic) => Answer::Pressure(self.pressure(topic, now)),
             Query::Bookmark(partition) => Answer::Bookmark(self.bookmark(*partition)),
+            Query::Fill(query) => Answer::Fill(self.fill(query, now)),
+            Query::MemberCapacity(filter) => Answer::MemberCapacity(self.member_capacity(filter)),
+            Query::Numbers(readers) => {
+                Answer::Numbers(readers.iter().map(|reader| self.numbers(reader).unwrap_or_default()).collect())
+            }
+            Query::Dropped(client_ids) => {
+                let dropped = |client_id| Some(self.stored.drops.get(&self.inbox_of(client_id)?.0)?.count);
+                Answer::Dropped(client_ids.iter().map(|client_id| dropped(client_id).unwrap_or(0)).collect())
+            }
         }
     }
 

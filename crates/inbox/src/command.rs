@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rollcall_types::{
     ClientId, ClusterTime, Epoch, FeedPosition, InboxGroup, Incarnation, Message, NodeId, OperationNumber, Owner,
-    PartitionId, QoS,
+    PartitionId, QoS, QueuePolicy,
 };
 use serde::{Deserialize, Serialize};
 
@@ -188,6 +188,10 @@ pub enum Choice {
     InTurn,
     /// The same number gives the same member while that one stays.
     ByHash(u64),
+    /// For the messages of a [`Transfer`]. They are never dropped: those without a member are parked. Since format 7.
+    Transferred,
+    /// No member in the cluster had capacity. One is chosen anyway, and the queue policy applies to it. Since format 7.
+    Overflow,
 }
 
 /// A message as one session is to get it.
@@ -239,7 +243,7 @@ pub enum Housekeeping {
     /// Another group has taken what waited for it below this number.
     Relayed(InboxGroup, u64),
     /// Members of this shared subscription that are away give up their messages, which become orphans. What may have been
-    /// sent at QoS 2 stays.
+    /// sent at QoS 2 stays. Only earlier releases propose it; [`Self::Transfer`] replaces it.
     Reassign(Arc<str>),
     /// The orphans below this number have found a member, or are given up.
     Adopted(u64),
@@ -249,6 +253,37 @@ pub enum Housekeeping {
     Revoke(ClientId, Epoch, String),
     /// A part of a backup.
     Restore(Box<Restore>),
+    /// Sets the queue policy. The first one also switches the group to the rules of format 7. Since that format, as the rest.
+    Policy(QueuePolicy),
+    /// Moves waiting messages of a shared subscription towards other members.
+    Transfer(Box<Transfer>),
+    /// Removes the parked messages of a shared subscription below this number.
+    Unpark(Arc<str>, u64),
+    /// The drops of these sessions have been logged and published as events.
+    DropsReported(Vec<ClientId>),
+}
+
+/// Moves messages of a shared subscription into the relay to a group, which delivers them exactly once. Does nothing while an
+/// earlier transfer to that group is in flight.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transfer {
+    /// The whole filter.
+    pub filter: Arc<str>,
+    /// May be this group.
+    pub to: InboxGroup,
+    /// What the members of that group can take.
+    pub capacity: Capacity,
+    /// After the parked messages, also move those of offline members, except QoS 2 messages that may have been sent.
+    pub from_offline: bool,
+}
+
+/// Free space in queues. The last message may exceed the bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Capacity {
+    /// Messages.
+    pub messages: u64,
+    /// Their bytes.
+    pub bytes: u64,
 }
 
 /// Sessions and messages of a backup. No limit drops them.

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use rollcall_types::Message;
 
-use crate::command::{Command, Direct, Housekeeping, Operation, Progress, Publish, Recipients, Step, Subscription};
+use crate::command::{
+    Choice, Command, Direct, Housekeeping, Operation, Progress, Publish, Recipients, Step, Subscription,
+};
 use crate::query::Place;
 
 /// Counted against the limits for a message beside its topic, payload and properties, as in a session's own queue.
@@ -32,6 +34,25 @@ impl Place {
 }
 
 impl Step {
+    /// Whether programs before format 7 cannot read it.
+    #[must_use]
+    pub fn needs_format_7(&self) -> bool {
+        let is_new = |publish: &Publish| matches!(publish.to.choice, Choice::Transferred | Choice::Overflow);
+        match self {
+            Step::Batch(batch) => {
+                batch.operations.iter().any(|one| matches!(one, Operation::Publish(one) if is_new(one)))
+            }
+            Step::Housekeeping(Housekeeping::Take(take)) => take.messages.iter().any(is_new),
+            Step::Housekeeping(
+                Housekeeping::Policy(_)
+                | Housekeeping::Transfer(_)
+                | Housekeeping::Unpark(..)
+                | Housekeeping::DropsReported(_),
+            ) => true,
+            Step::Housekeeping(_) => false,
+        }
+    }
+
     pub(crate) fn for_each_message<'a>(&'a self, mut visit: impl FnMut(&'a Arc<Message>)) {
         match self {
             Step::Batch(batch) => batch.operations.iter().for_each(|one| one.for_each_message(&mut visit)),
@@ -92,7 +113,8 @@ impl Operation {
 }
 
 /// What a message counts against the limits; never 0.
-pub(crate) fn counted_bytes(message: &Message) -> u32 {
+#[must_use]
+pub fn counted_bytes(message: &Message) -> u32 {
     u32::try_from(content_bytes(message) + OVERHEAD_BYTES).unwrap_or(u32::MAX)
 }
 

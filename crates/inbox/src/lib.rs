@@ -23,13 +23,15 @@ mod state;
 mod transitions;
 
 pub use command::{
-    Attach, Attachment, Batch, Choice, Command, Direct, Housekeeping, Import, InboxLimits, Operation, Progress,
-    Publish, Recipients, Restore, RestoredDelivery, RestoredSession, RetainedBookmark, Source, Step, Subscription,
-    Take,
+    Attach, Attachment, Batch, Capacity, Choice, Command, Direct, Housekeeping, Import, InboxLimits, Operation,
+    Progress, Publish, Recipients, Restore, RestoredDelivery, RestoredSession, RetainedBookmark, Source, Step,
+    Subscription, Take, Transfer,
 };
+pub use contents::counted_bytes;
 pub use outcome::{Attached, EndedSession, Outcome, Queued, StepOutcome, UNREPORTED_MAX};
 pub use query::{
-    Answer, Ask, Changed, Counts, FilterUse, Item, Member, Page, Place, Query, Reader, Route, RouteChanges, SessionView,
+    Answer, Ask, Changed, Counts, Fill, FillQuery, FillTarget, FilterUse, Item, Member, MemberCapacity, Overflow, Page,
+    Place, Query, Reader, Route, RouteChanges, SessionView, SharedBacklog,
 };
-pub use snapshot::Snapshot;
+pub use snapshot::{Sections, Snapshot};
 pub use state::InboxState;

@@ -5,11 +5,12 @@
 
 use rollcall_types::{ClusterTime, QoS};
 
-use crate::command::InboxLimits;
+use crate::command::{Capacity, InboxLimits};
 use crate::outcome::UNREPORTED_MAX;
 use crate::parts::delivery::Delivery;
 use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
+use crate::query::{Fill, FillQuery, FillTarget};
 use crate::state::InboxState;
 
 /// Counted for each inbox that a message is in.
@@ -17,6 +18,8 @@ const DELIVERY_BYTES: u64 = 32;
 const INBOX_BYTES: u64 = 1024;
 /// No publisher waits for a reader that has had messages and made no progress for so long.
 const STALLED_AFTER_MS: u64 = 1000;
+/// A connected member takes over the backlog of others only up to this queue length, so that several can share it.
+const TAKEN_OVER_MAX: u64 = 2048;
 
 impl Default for InboxLimits {
     /// Of one group among six.
@@ -66,7 +69,89 @@ impl InboxState {
     }
 
     pub(crate) fn group_has_room(&self, delivery: &Delivery) -> bool {
-        self.group_bytes() + u64::from(delivery.bytes) + DELIVERY_BYTES <= self.stored.limits.group_bytes
+        self.group_bytes() + u64::from(delivery.bytes) + DELIVERY_BYTES <= self.group_bytes_max()
+    }
+
+    pub(crate) fn group_bytes_max(&self) -> u64 {
+        self.stored.limits.group_bytes.saturating_add(self.stored.excess_bytes)
+    }
+
+    pub(crate) fn set_limits(&mut self, limits: InboxLimits) {
+        let is_lowered = limits.group_bytes < self.stored.limits.group_bytes;
+        self.stored.limits = limits;
+        if is_lowered && self.stored.policy.is_some() {
+            self.stored.excess_bytes = self.bytes_beyond_lower_half();
+        }
+    }
+
+    /// Counts an existing backlog as the lower half, so that short queues still get their share of the upper half.
+    pub(crate) fn allow_excess_if_over_limit(&mut self) {
+        if self.stored.policy.is_some() && self.group_bytes() > self.stored.limits.group_bytes {
+            self.stored.excess_bytes = self.bytes_beyond_lower_half();
+        }
+    }
+
+    /// The excess goes as its backlog drains.
+    pub(crate) fn shrink_excess(&mut self) {
+        self.stored.excess_bytes = self.stored.excess_bytes.min(self.bytes_beyond_lower_half());
+    }
+
+    fn bytes_beyond_lower_half(&self) -> u64 {
+        self.group_bytes().saturating_sub(self.stored.limits.group_bytes / 2)
+    }
+
+    /// What an inbox can take of transferred messages. Their bytes count in some group already, so only a member that cannot
+    /// drain them is held to its group's limit.
+    pub(crate) fn capacity(&self, inbox: &Inbox) -> Capacity {
+        let (limits, (messages, bytes)) = (self.stored.limits, inbox.filled());
+        let (unreported, bytes_max) = match inbox.connection {
+            Some(_) => (UNREPORTED_MAX, limits.bytes),
+            None => (0, limits.bytes.min(self.even_share().max(bytes.saturating_add(self.left_of_lower_half())))),
+        };
+        Capacity {
+            messages: (u64::from(limits.messages) + unreported).saturating_sub(messages),
+            bytes: bytes_max.saturating_sub(bytes),
+        }
+    }
+
+    /// The part of it that a connected member can take without backpressure on its publishers.
+    pub(crate) fn spare_capacity(&self, inbox: &Inbox) -> Capacity {
+        if inbox.connection.is_none() {
+            return Capacity::default();
+        }
+        let (messages, bytes) = inbox.filled();
+        let share = self.even_share().max(bytes.saturating_add(self.left_of_lower_half()));
+        let bytes_max = self.stored.limits.bytes.min(share) / 2;
+        Capacity { messages: TAKEN_OVER_MAX.saturating_sub(messages), bytes: bytes_max.max(1).saturating_sub(bytes) }
+    }
+
+    pub(crate) fn fill(&self, query: &FillQuery, now: ClusterTime) -> Fill {
+        let delivery = Delivery { bytes: query.bytes, ..Delivery::default() };
+        let fill_of = |inbox: &Inbox| match inbox.has_expired(now) {
+            true => Fill::Low,
+            false if !self.has_room(inbox, &delivery) => Fill::Full,
+            false if self.has_room_for_copy(inbox, &delivery) && self.left_of_lower_half() > 0 => Fill::Low,
+            false => Fill::High,
+        };
+        match &query.target {
+            FillTarget::Client(client_id) => self.inbox_of(client_id).map_or(Fill::Low, |(_, inbox)| fill_of(inbox)),
+            FillTarget::Topic(topic) => {
+                let mut fullest = Fill::Low;
+                self.filters.plain.for_each_match(topic, |slot, options| {
+                    fullest = fullest.max(self.member(*slot, options).map_or(Fill::Low, fill_of));
+                });
+                fullest
+            }
+            FillTarget::Shared(filter) => {
+                let members =
+                    self.filters.members(filter).into_iter().flat_map(|all| all.connected.iter().chain(&all.away));
+                members
+                    .filter_map(|(slot, options)| self.member(*slot, options))
+                    .map(fill_of)
+                    .min()
+                    .unwrap_or(Fill::Low)
+            }
+        }
     }
 
     pub(crate) fn has_room(&self, inbox: &Inbox, delivery: &Delivery) -> bool {

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, Subscription};
 
-/// An owner sends at most so many numbers beyond its last committed report. After its death all of them may have been sent.
+/// A connection may have sent this many messages that its inbox still holds. Before format 7 the bound was on the distance of
+/// their numbers from the first, so one unacknowledged message stopped the connection.
 pub const UNREPORTED_MAX: u64 = 4096;
 
 /// The outcome of a step.
@@ -47,6 +48,8 @@ pub enum Outcome {
     TakenUntil(u64),
     /// The same of a feed, with the sessions that ended.
     TakenThrough(Option<FeedPosition>, Vec<EndedSession>),
+    /// Replaces [`Self::Reported`] in a group with the rules of format 7. It tells the node that [`UNREPORTED_MAX`] is a count.
+    ReportedByCount(Vec<Attachment>),
 }
 
 /// An inbox as its new connection finds it.

@@ -1,12 +1,13 @@
 //! What is asked of a group's state, and the answers.
 
 use std::num::NonZeroU32;
+use std::ops::Range;
 use std::sync::Arc;
 
 use rollcall_types::{ClientId, Epoch, FeedPosition, InboxGroup, LogIndex, NodeId, PartitionId, QoS};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Attachment, Recipients, Subscription};
+use crate::command::{Attachment, Capacity, Recipients, Subscription};
 
 /// Where a message stands in the group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -28,6 +29,8 @@ pub enum Reader {
     Group(InboxGroup),
     /// Messages of shared subscriptions that need another member.
     Orphans,
+    /// Since format 7, the same for one shared subscription.
+    Parked(Arc<str>),
 }
 
 /// The one question of all readers: what is in this inbox from a number on?
@@ -128,6 +131,76 @@ pub enum Query {
     Bookmark(PartitionId),
     /// How hard the subscribers of a topic are pressed.
     Pressure(String),
+    /// How full the queues are that a message would enter. Since format 7, as the rest.
+    Fill(Box<FillQuery>),
+    /// What the members of a shared subscription can take of a [`crate::Transfer`].
+    MemberCapacity(Arc<str>),
+    /// The message numbers of these queues.
+    Numbers(Vec<Reader>),
+    /// How many messages each of these sessions has lost to a full queue.
+    Dropped(Vec<ClientId>),
+}
+
+/// A message that is about to be published, without its payload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FillQuery {
+    /// Whose queues count.
+    pub target: FillTarget,
+    /// As [`crate::counted_bytes`] returns it.
+    pub bytes: u32,
+}
+
+/// The queues of a [`FillQuery`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FillTarget {
+    /// The fullest of all sessions that subscribe to this topic without sharing.
+    Topic(String),
+    /// The emptiest of the members of this shared subscription.
+    Shared(Arc<str>),
+    /// One session.
+    Client(ClientId),
+}
+
+/// How full a queue is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Fill {
+    /// It is in the lower half of all limits.
+    Low,
+    /// It is above that, and the message fits.
+    High,
+    /// The message does not fit.
+    Full,
+}
+
+/// What the members of a shared subscription in one group can take.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberCapacity {
+    /// The connected ones, without slowing their publishers down.
+    pub connected: Capacity,
+    /// All of them, up to their limits.
+    pub all: Capacity,
+}
+
+/// Messages of a shared subscription that wait for another member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharedBacklog {
+    /// The whole filter.
+    pub filter: Arc<str>,
+    /// Some are in no inbox. The others are in the inboxes of offline members.
+    pub has_parked: bool,
+}
+
+/// A session whose queue has begun to drop messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Overflow {
+    /// The client.
+    pub client_id: ClientId,
+    /// Its user.
+    pub username: Arc<str>,
+    /// Of its last connection.
+    pub epoch: Epoch,
+    /// Messages that the session has lost so far.
+    pub dropped: u64,
 }
 
 /// The answer to a [`Query`].
@@ -141,6 +214,14 @@ pub enum Answer {
     Bookmark(Option<FeedPosition>),
     /// As in [`crate::Queued`].
     Pressure(u32),
+    /// To the query of the same name, as the next.
+    Fill(Fill),
+    /// Of one shared subscription.
+    MemberCapacity(MemberCapacity),
+    /// For each queue, from its first unfinished message to the next that comes. Empty if there is no such queue.
+    Numbers(Vec<Range<u64>>),
+    /// For each session; 0 if there is none.
+    Dropped(Vec<u64>),
 }
 
 /// A session as operators see it.

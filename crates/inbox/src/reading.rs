@@ -1,8 +1,11 @@
 //! What readers ask: what is in an inbox, which inboxes have changed, and which messages the log must keep.
 
+use std::ops::Range;
+
 use rollcall_types::{ClusterTime, LogIndex, NodeId};
 
 use crate::contents::recipients_bytes;
+use crate::parts::backlog::Backlog;
 use crate::parts::inbox::Inbox;
 use crate::query::{Ask, Changed, Item, Page, Place, Reader};
 use crate::state::InboxState;
@@ -17,6 +20,9 @@ impl InboxState {
             let missed_events = inbox.connection.as_ref().map_or(0, |connection| connection.missed_events);
             Page { missed_events, ..page(ask, items, inbox.queue.next()) }
         };
+        let of_backlog = |backlog: &Backlog<()>| {
+            page(ask, backlog.iter_from(ask.from).map(|(one, ())| (one.item(now), one.bytes)), backlog.next())
+        };
         Some(match &ask.reader {
             Reader::Connection(attachment) => of_session(self.stored.inboxes.get(*self.attachments.get(attachment)?)?),
             Reader::Client(client_id) => of_session(self.inbox_of(client_id)?.1),
@@ -27,11 +33,24 @@ impl InboxState {
                     waiting.map(|(one, to)| (Item { relay: Some(Box::new(to.clone())), ..one.item(now) }, one.bytes));
                 page(ask, items, relay.map_or(0, |relay| relay.next()))
             }
-            Reader::Orphans => {
-                let items = self.stored.orphans.iter_from(ask.from).map(|(one, ())| (one.item(now), one.bytes));
-                page(ask, items, self.stored.orphans.next())
-            }
+            Reader::Orphans => of_backlog(&self.stored.orphans),
+            Reader::Parked(filter) => of_backlog(self.stored.parked.get(filter)?),
         })
+    }
+
+    /// From the first unfinished message of a queue to the next that comes.
+    pub(crate) fn numbers(&self, reader: &Reader) -> Option<Range<u64>> {
+        let of_session = |inbox: &Inbox| inbox.queue.first()..inbox.queue.next();
+        let of_backlog = |backlog: &Backlog<()>| backlog.first()..backlog.next();
+        match reader {
+            Reader::Connection(attachment) => {
+                self.stored.inboxes.get(*self.attachments.get(attachment)?).map(of_session)
+            }
+            Reader::Client(client_id) => self.inbox_of(client_id).map(|(_, inbox)| of_session(inbox)),
+            Reader::Group(group) => self.stored.relays.get(group).map(|relay| relay.first()..relay.next()),
+            Reader::Orphans => Some(of_backlog(&self.stored.orphans)),
+            Reader::Parked(filter) => self.stored.parked.get(filter).map(of_backlog),
+        }
     }
 
     /// What changed for a node's connections behind an entry.

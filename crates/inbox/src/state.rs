@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::command::{Attachment, Batch, Command, Housekeeping, InboxLimits, Operation, Step};
 use crate::outcome::{Outcome, StepOutcome};
 use crate::parts::clients::Clients;
+use crate::parts::drops::DropReport;
 use crate::parts::filter_index::{FilterIndex, Options};
 use crate::parts::inbox::{Inbox, Slot};
 use crate::parts::needed::Needed;
@@ -33,6 +34,8 @@ pub struct InboxState {
     pub(crate) due: Sorted<(ClusterTime, Slot)>,
     /// Those that could give up messages, by shared subscription.
     pub(crate) stranded: BTreeMap<Arc<str>, BTreeSet<Slot>>,
+    /// Inboxes whose overflow is not reported yet.
+    pub(crate) drops_to_report: BTreeSet<Slot>,
     /// Topics, over all subscriptions.
     pub(crate) crossed_out: usize,
     /// The entry of the snapshot that this was read from. Changes are known behind it.
@@ -60,8 +63,10 @@ impl InboxState {
         state.route_window = Window::beginning_after(state.stored.routes_changed_at);
         state.stored.inboxes.all().for_each(|slot| state.index_inbox(slot));
         let relayed = state.stored.relays.values().flat_map(|relay| relay.iter_from(0)).map(|(one, _)| one);
-        let orphans = state.stored.orphans.iter_from(0).map(|(one, ())| one);
-        relayed.chain(orphans).for_each(|delivery| state.needed.hold(delivery));
+        let orphans = state.stored.parked.values().chain([&state.stored.orphans]).flat_map(|all| all.iter_from(0));
+        relayed.chain(orphans.map(|(one, ())| one)).for_each(|delivery| state.needed.hold(delivery));
+        let due = state.stored.drops.iter().filter(|(_, drops)| drops.report == DropReport::Due);
+        state.drops_to_report = due.map(|(slot, _)| *slot).collect();
         state
     }
 
@@ -80,7 +85,9 @@ impl InboxState {
             self.attachments.insert(connection.attachment, slot);
             inbox.queue.open();
         }
-        self.watch(slot);
+        // Dropping the oldest message leaves the stored time earlier than the remaining ones need. All replicas keep it.
+        let stored_due_at = inbox.due_at;
+        self.watch_no_later_than(slot, Some(stored_due_at));
     }
 
     /// What is to be stored. It shares the inboxes with the state, so taking it is much quicker than a clone.
@@ -107,6 +114,7 @@ impl InboxState {
             step.for_each_message(|_| place.ordinal += 1);
         }
         self.note_route_changes();
+        self.shrink_excess();
         outcomes
     }
 
@@ -156,7 +164,11 @@ impl InboxState {
             Housekeeping::Delete(client_id, epoch) => return self.delete(client_id, *epoch),
             Housekeeping::Revoke(client_id, epoch, filter) => return self.revoke(client_id, *epoch, filter),
             Housekeeping::Restore(part) => return self.restore(part, place),
-            Housekeeping::Limit(limits) => self.stored.limits = *limits,
+            Housekeeping::Limit(limits) => self.set_limits(*limits),
+            Housekeeping::Policy(policy) => self.set_policy(*policy),
+            Housekeeping::Transfer(transfer) => self.transfer(transfer),
+            Housekeeping::Unpark(filter, below) => self.unpark(filter, *below),
+            Housekeeping::DropsReported(client_ids) => self.drops_reported(client_ids),
             Housekeeping::Relayed(group, below) => self.relayed(*group, *below),
             Housekeeping::Reassign(filter) => self.reassign(filter),
             Housekeeping::Adopted(below) => self.stored.orphans.remove_below(*below, |one| self.needed.release(one)),

@@ -1501,6 +1501,9 @@ pub struct NotServed {
     /// Places in the list of groups, from 0.
     #[prost(uint32, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<u32>,
+    /// A subscriber's queue was full, and the receiver's policy is to reject the publish.
+    #[prost(bool, tag = "2")]
+    pub rejected: bool,
 }
 /// A topic filter that subscribers of the sender have, `$share/group/filter` included.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

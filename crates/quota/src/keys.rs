@@ -36,7 +36,7 @@ const fn key(key: &'static str, scope: LimitScope, bounds: &'static str, metric:
 }
 
 /// All keys, in the order of [`crate::Limits`].
-pub const LIMIT_KEYS: [LimitKey; 31] = [
+pub const LIMIT_KEYS: [LimitKey; 32] = [
     key("preset", LimitScope::Setting, "numbers set together; what is set beside it counts more", ""),
     key(
         "messages_per_second",
@@ -104,6 +104,12 @@ pub const LIMIT_KEYS: [LimitKey; 31] = [
         LimitScope::Client,
         "bytes of the messages that wait for it",
         r#"rollcall_messages_dropped_total{reason="queue_full"}"#,
+    ),
+    key(
+        "queue_full",
+        LimitScope::Setting,
+        "what happens to a message for a full queue",
+        r#"rollcall_quota_limited_total{kind="queue_full"}"#,
     ),
     key(
         "client_inflight",

@@ -1,5 +1,6 @@
 //! All limits with their defaults: the section `[limits]` of the configuration.
 
+use rollcall_types::QueuePolicy;
 use serde::{Deserialize, Serialize};
 
 /// The largest packet: what fits in one message between two nodes. MQTT itself could carry more (MQTT 5.0, 1.5.5).
@@ -59,6 +60,8 @@ pub struct Limits {
     pub client_queue_messages: u32,
     /// One client: bytes of the messages that wait for it.
     pub client_queue_bytes: u32,
+    /// What happens to a message for a full queue.
+    pub queue_full: QueuePolicy,
     /// One client: unacknowledged messages to it, at most its Receive Maximum. 0: 16 in MQTT 3, and in MQTT 5 as many as
     /// the client takes.
     pub client_inflight: u32,
@@ -114,6 +117,7 @@ impl Default for Limits {
             client_filters: 0,
             client_queue_messages: 1_000,
             client_queue_bytes: 67_108_864,
+            queue_full: QueuePolicy::DropNewest,
             client_inflight: 0,
             client_connects_per_minute: 0,
             client_takeovers_per_minute: 120,

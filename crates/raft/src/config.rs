@@ -4,6 +4,7 @@ use rollcall_inbox::InboxLimits;
 use rollcall_presence::{FEED_AGE_MS_MAX_DEFAULT, FEED_ENTRIES_MAX_DEFAULT, PartitionLimits};
 use rollcall_retained::RetainedLimits;
 use rollcall_types::GroupId;
+use rollcall_types::QueuePolicy;
 use std::time::Duration;
 
 /// How the groups of this node run.
@@ -30,6 +31,8 @@ pub struct GroupsConfig {
     pub retained: RetainedLimits,
     /// Bounds of one inbox group. Those of the group's leader count, for all replicas.
     pub inbox_limits: InboxLimits,
+    /// What full inboxes do in the groups that this node leads.
+    pub queue_policy: QueuePolicy,
     /// The newest format version of changes that this node writes, even where all members read a newer one.
     pub format_version_max: u8,
     /// Nobody is served or asked about before a backup is restored.
@@ -57,6 +60,7 @@ impl Default for GroupsConfig {
             feed_entries_max: FEED_ENTRIES_MAX_DEFAULT,
             retained: RetainedLimits::default(),
             inbox_limits: INBOX_LIMITS_AT_FIRST,
+            queue_policy: QueuePolicy::default(),
             format_version_max: u8::MAX,
             await_restore: false,
         }

@@ -100,10 +100,9 @@ impl<M: Ord + Clone> Group<M> {
         self.members.contains_key(member)
     }
 
-    /// Whether any member has a connection.
-    #[must_use]
-    pub fn has_connected(&self) -> bool {
-        self.members.values().any(|member| !member.away)
+    /// Each member, and whether it has a connection.
+    pub fn members(&self) -> impl Iterator<Item = (M, bool)> {
+        self.members.iter().map(|(member, state)| (member.clone(), !state.away))
     }
 
     /// Members in all.

@@ -173,6 +173,11 @@ pub enum PublishVerdict {
     NoReceiver,
     /// A limit of retained messages is reached: nobody gets it.
     RetainedLimit,
+    /// A subscriber's queue is full, and `limits.queue_full` is `reject`.
+    QueueFull {
+        /// Other subscribers may have received the message.
+        may_have_happened: bool,
+    },
     /// What must be committed first could not be, or a client's owner could not be found out: nobody was given it, try
     /// again.
     Unavailable {
@@ -214,6 +219,8 @@ impl Event {
             Event::Packet(packet) => match packet {
                 Packet::Publish(publish) => publish.packet_id.is_some(),
                 Packet::PubAck(_)
+                | Packet::PubAckRefusing(_)
+                | Packet::PingReq
                 | Packet::PubRec { .. }
                 | Packet::PubRel(_)
                 | Packet::PubComp(_)

@@ -13,6 +13,8 @@ pub enum Packet {
     Publish(Publish),
     /// PUBACK; whatever its reason code, it ends the message's way.
     PubAck(NonZeroU16),
+    /// PUBACK with a reason code of 0x80 or above.
+    PubAckRefusing(NonZeroU16),
     /// PUBREC.
     PubRec {
         /// Packet identifier.

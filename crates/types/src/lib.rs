@@ -10,6 +10,7 @@ mod client;
 mod home;
 mod ids;
 mod message;
+mod queue_policy;
 mod real_time;
 mod reason;
 mod time;
@@ -22,6 +23,7 @@ pub use ids::{
     Owner, PartitionId,
 };
 pub use message::{Message, MessageProperties, QoS, Will};
+pub use queue_policy::QueuePolicy;
 pub use real_time::RealTime;
 pub use reason::DisconnectReason;
 pub use time::{BootTime, ClusterTime};

@@ -20,6 +20,23 @@ async fn sessions(log: &dyn InboxLog, group: InboxGroup, query: Query) -> Result
     }
 }
 
+/// Adds how many messages each session has lost.
+async fn with_drops(
+    log: &dyn InboxLog,
+    group: InboxGroup,
+    views: Vec<SessionView>,
+) -> Result<Vec<PersistentSession>, ControlError> {
+    let mut dropped = vec![0; views.len()];
+    if log.has_format_7() {
+        let query = Query::Dropped(views.iter().map(|view| view.client_id.clone()).collect());
+        let Ok((_, Answer::Dropped(counts))) = log.query(group, query).await else {
+            return Err(StatusError::NoQuorum.into());
+        };
+        dropped = counts;
+    }
+    Ok(views.into_iter().zip(dropped).map(|(view, dropped)| PersistentSession::new(view, dropped)).collect())
+}
+
 /// So many sessions of one group; fewer only when there are no more.
 async fn first_sessions(
     log: &dyn InboxLog,
@@ -33,7 +50,7 @@ async fn first_sessions(
         let page = sessions(log, group, Query::Sessions(after, missing)).await?;
         let Some(last) = page.last() else { break };
         after = Some(last.client_id.clone());
-        found.extend(page.into_iter().map(PersistentSession::from));
+        found.extend(with_drops(log, group, page).await?);
     }
     Ok(found)
 }
@@ -44,6 +61,13 @@ impl Broker {
         let Some(log) = self.inbox_log() else { return Ok(None) };
         let found = sessions(&**log, log.group_of(client_id), Query::Session(client_id.clone())).await?;
         Ok(found.into_iter().next())
+    }
+
+    /// The same as operators see it.
+    pub(crate) async fn describe_session(&self, client_id: &ClientId) -> Result<PersistentSession, ControlError> {
+        let (view, log) =
+            self.session_in_inbox(client_id).await?.zip(self.inbox_log()).ok_or(ControlError::NoSession)?;
+        with_drops(&**log, log.group_of(client_id), vec![view]).await?.pop().ok_or(ControlError::NoSession)
     }
 
     pub(crate) async fn sessions_in_inboxes(

@@ -2,10 +2,11 @@
 //! is about to send.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use rollcall_inbox::{Ask, Operation, Reader};
 use rollcall_session::{Delivery, InboxStart, QueueLimits, Report, ReportDue, Session};
-use rollcall_types::ClientId;
+use rollcall_types::{ClientId, split_shared};
 
 use super::{ClientSession, Inner, Served, ease};
 use crate::inboxes::link::{InboxLink, Needs};
@@ -28,6 +29,8 @@ pub(super) struct Reading {
     paused: bool,
     report_asked: ReportDue,
     missed_events: u32,
+    /// It waits in the list of connections with unresolved barriers.
+    barrier_asked: bool,
 }
 
 impl Inner {
@@ -65,6 +68,11 @@ impl ClientSession {
 
     pub(crate) fn has_inbox(&self) -> bool {
         self.inbox.is_some()
+    }
+
+    /// Whether messages of this filter may also match a QoS 0 subscription, which bypasses the inbox.
+    pub(crate) fn may_overlap_qos_0(&self, filter: &str) -> bool {
+        self.inbox.as_ref().is_some_and(|link| link.has_qos_0.load(Ordering::Relaxed)) && split_shared(filter).is_none()
     }
 
     pub(super) fn ask_for(&self, needs: Needs) {
@@ -144,8 +152,40 @@ impl ClientSession {
         if inner.over { None } else { inner.session.take_report() }
     }
 
-    pub(crate) fn report_committed(&self, report: &Report) {
-        self.change(true, |inner| inner.session.report_committed(report));
+    pub(crate) fn report_committed(&self, report: &Report, is_bounded_by_count: bool) {
+        self.change(true, |inner| {
+            inner.session.report_committed(report);
+            if is_bounded_by_count {
+                inner.session.bound_unreported_by_count();
+            }
+        });
+    }
+
+    /// Later QoS 0 messages wait behind what the inbox holds now.
+    pub(crate) fn place_barrier(&self) {
+        let Some(link) = &self.inbox else { return };
+        let is_listed = self.change(false, |inner| {
+            inner.session.place_barrier();
+            std::mem::replace(&mut inner.reading.barrier_asked, true)
+        });
+        if !is_listed {
+            link.group.to_resolve.push(link.attachment);
+        }
+    }
+
+    /// The barriers that the next answer of the group resolves.
+    pub(crate) fn begin_resolving(&self) -> u64 {
+        self.change(false, |inner| {
+            inner.reading.barrier_asked = false;
+            inner.session.barriers_placed()
+        })
+    }
+
+    pub(crate) fn resolve_barriers(&self, placed: u64, end: u64) {
+        self.change(true, |inner| {
+            inner.session.resolve_barriers(placed, end);
+            inner.reading.more = true;
+        });
     }
 
     /// Ends it on this node, once: what its group is to hear. `ends`: the inbox goes, too.

@@ -39,6 +39,7 @@ impl Broker {
         self.publishes.spawn(async move {
             let from = WithoutConnection { incarnation, client_id: client_id.clone() };
             let verdict = broker.hand_on(&from, &will, true).verdict().await;
+            broker.order_behind_will(&client_id, &will.topic, will.qos).await;
             tracing::debug!(%client_id, ?verdict, "the will of a displaced connection is published");
             broker.displaced_wills.under_way.lock().remove(&client_id);
             broker.displaced_wills.one_is_out.notify_waiters();
@@ -53,9 +54,10 @@ impl Broker {
         let parts = self.peers.spread_about(&will.topic, &entry.client_id).inboxes;
         let groups: Vec<_> = parts.iter().filter(|(_, to)| to.plain).map(|(group, _)| *group).collect();
         if !groups.is_empty() {
-            self.displaced_wills
-                .untaken
-                .note(&entry.client_id, DueWill { partition, position: entry.position, groups });
+            self.displaced_wills.untaken.note(
+                &entry.client_id,
+                DueWill { partition, position: entry.position, groups, topic: will.topic.as_str().into() },
+            );
         }
     }
 
@@ -70,10 +72,15 @@ impl Broker {
             return;
         }
         let untaken = &self.displaced_wills.untaken;
+        let in_all_inboxes = async |log, will: DueWill| {
+            let topic = will.topic.clone();
+            untaken.taken(log, will).await;
+            self.order_behind_will(client_id, &topic, QoS::AtLeastOnce).await;
+        };
         if let Some(will) = untaken.of(client_id)
             && let Some(log) = self.inbox_log()
             // Boxed, since few of the CONNECTs that wait need it.
-            && timeout_at(until, Box::pin(untaken.taken(log.as_ref(), will))).await.is_err()
+            && timeout_at(until, Box::pin(in_all_inboxes(log.as_ref(), will))).await.is_err()
         {
             tracing::debug!(%client_id, "a client is let in before its last will is in all inboxes");
         }

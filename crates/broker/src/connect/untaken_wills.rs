@@ -25,6 +25,7 @@ pub(crate) struct DueWill {
     pub(crate) partition: PartitionId,
     pub(crate) position: FeedPosition,
     pub(crate) groups: Vec<InboxGroup>,
+    pub(crate) topic: Arc<str>,
 }
 
 /// The last answer of a group. Whoever holds the lock asks for all CONNECTs that wait.
@@ -105,6 +106,7 @@ mod tests {
             partition: PartitionId(0),
             position: FeedPosition { index: LogIndex(index), ordinal: 0 },
             groups: vec![InboxGroup(1)],
+            topic: "offline".into(),
         };
         let (mut recent, car, start) = (RecentWills::default(), ClientId::new("car").unwrap(), Instant::now());
         recent.note(&car, will(1), start);

@@ -143,7 +143,7 @@ impl Broker {
     }
 
     /// Queues an event for whoever wants it, on any node; nothing is made of it where nobody does.
-    fn queue_event(&self, topic: &str, about: &ClientId, json: impl FnOnce(u64) -> String) {
+    pub(crate) fn queue_event(&self, topic: &str, about: &ClientId, json: impl FnOnce(u64) -> String) {
         let spread = self.peers.spread_about(topic, about);
         if spread.peers.is_empty() && spread.inboxes.is_empty() && !self.subscriptions.has_match(topic) {
             return;
@@ -176,7 +176,7 @@ impl Broker {
                     if charge.nodes > 0 {
                         let broker = self.clone();
                         unanswered.spawn(async move {
-                            for one in charge.taken.await {
+                            for one in charge.taken.await.unserved {
                                 broker.dispatch_again(&message, one).await;
                             }
                         });

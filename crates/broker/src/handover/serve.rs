@@ -44,6 +44,10 @@ impl Broker {
                 }
                 encode(&Reply::Flushed)
             }
+            Request::FlushInboxWrites => {
+                self.flush_inbox_writes().await;
+                encode(&Reply::Flushed)
+            }
             Request::Take { client_id, epoch } => self.give_away(&client_id, epoch).await,
             Request::Discard { client_id, epoch } => {
                 let client_id = named(&client_id)?;

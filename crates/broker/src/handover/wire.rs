@@ -45,6 +45,8 @@ pub(crate) enum Request {
     Confirm { client_id: String, to: Epoch },
     /// Which connections did this node refuse lately, with this text in id, account or address? Nothing changes.
     Refusals { text: String, most: u32 },
+    /// Wait until the messages that this node has accepted so far are in their inbox groups.
+    FlushInboxWrites,
 }
 
 /// Which session is sought.

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 use rollcall_contracts::{InboxLog, Proposed};
@@ -20,6 +20,8 @@ pub(crate) struct GroupLink {
     pub(crate) heard: AtomicU64,
     pub(crate) to_read: Worklist,
     pub(crate) to_report: Worklist,
+    /// Connections with barriers whose position is not known yet.
+    pub(crate) to_resolve: Worklist,
     pub(crate) report_now: Notify,
 }
 
@@ -39,6 +41,10 @@ pub(crate) struct InboxLink {
     pub(crate) accepting: Mutex<Option<CancellationToken>>,
     /// How many SUBSCRIBEs of each filter still wait for retained messages.
     pub(crate) copying: Mutex<HashMap<String, usize>>,
+    /// The connection has had a QoS 0 subscription that is not shared, so a topic may change between the inbox and the node.
+    pub(crate) has_qos_0: AtomicBool,
+    /// Cancelled once a delayed UNSUBSCRIBE is proposed.
+    pub(crate) unsubscribing: Mutex<Option<CancellationToken>>,
 }
 
 /// What a session has come to need since it was last looked at.
@@ -51,13 +57,13 @@ pub(crate) struct Needs {
 
 impl GroupLink {
     pub(crate) fn new(id: InboxGroup, log: Arc<dyn InboxLog>) -> Self {
-        let (to_read, to_report) = Default::default();
-        GroupLink { id, log, heard: AtomicU64::new(0), to_read, to_report, report_now: Notify::new() }
+        let (to_read, to_report, to_resolve) = Default::default();
+        GroupLink { id, log, heard: AtomicU64::new(0), to_read, to_report, to_resolve, report_now: Notify::new() }
     }
 }
 
 impl Worklist {
-    fn push(&self, attachment: Attachment) {
+    pub(crate) fn push(&self, attachment: Attachment) {
         self.waiting.lock().push(attachment);
         self.grew.notify_one();
     }
@@ -76,7 +82,8 @@ impl Worklist {
 
 impl InboxLink {
     pub(crate) fn new(group: Arc<GroupLink>, attachment: Attachment, incarnation: Incarnation) -> Self {
-        InboxLink { group, attachment, incarnation, accepting: Mutex::default(), copying: Mutex::default() }
+        let (accepting, copying, has_qos_0, unsubscribing) = Default::default();
+        InboxLink { group, attachment, incarnation, accepting, copying, has_qos_0, unsubscribing }
     }
 
     pub(crate) fn propose(&self, operation: Operation) -> Proposed {
@@ -86,7 +93,9 @@ impl InboxLink {
     /// Resolves when all that was proposed for this connection is applied. False when it may not count.
     pub(crate) fn committed(&self) -> impl Future<Output = bool> + Send + use<> {
         let proposed = self.propose(Operation::Progress(vec![self.progress(Report::default())]));
-        async move { matches!(proposed.await, Ok(Outcome::Reported(stale)) if stale.is_empty()) }
+        async move {
+            matches!(proposed.await, Ok(Outcome::Reported(stale) | Outcome::ReportedByCount(stale)) if stale.is_empty())
+        }
     }
 
     /// Detaches where no connection came about.

@@ -4,11 +4,14 @@
 //! for all connections of this node (`read.rs`). Messages of QoS 0 go straight to the connection, as for any session.
 
 pub(crate) mod attach;
+mod barriers;
 pub(crate) mod import;
 pub(crate) mod link;
+mod path_change;
 mod pressure;
 pub(crate) mod read;
 pub(crate) mod subscribe;
+mod transfers;
 pub(crate) mod upkeep;
 pub(crate) mod write;
 

@@ -58,7 +58,7 @@ impl Broker {
                 }
             }
         };
-        tokio::join!(readers.watch(), read, self.report_progress(&readers));
+        tokio::join!(readers.watch(), read, self.report_progress(&readers), readers.resolve_barriers());
     }
 
     /// One read for each of the sessions. False when the group gave no answer.
@@ -115,11 +115,15 @@ impl Broker {
             let proposals: Vec<_> = proposals.collect();
             for (reports, proposed) in proposals {
                 // Otherwise the serving term is over, and with it these connections.
-                let Ok(Outcome::Reported(stale)) = proposed.await else { continue };
+                let (stale, is_bounded_by_count) = match proposed.await {
+                    Ok(Outcome::Reported(stale)) => (stale, false),
+                    Ok(Outcome::ReportedByCount(stale)) => (stale, true),
+                    _ => continue,
+                };
                 for (session, link, report) in reports {
                     match stale.contains(&link.attachment) {
                         true => self.inbox_lost(session),
-                        false => session.report_committed(report),
+                        false => session.report_committed(report, is_bounded_by_count),
                     }
                 }
             }

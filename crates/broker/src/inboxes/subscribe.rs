@@ -1,8 +1,9 @@
 //! Subscriptions of a session with an inbox are written to its group before they are answered.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use rollcall_contracts::Announced;
 use rollcall_inbox::{Operation, Outcome, RetainedBookmark, Subscription};
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer};
@@ -10,16 +11,18 @@ use rollcall_types::QoS;
 
 use super::link::InboxLink;
 use crate::handover::wire::MovedSubscription;
+use crate::subscriptions::PathChange;
 use crate::{Broker, Connection};
 
 impl Broker {
     /// Writes what a SUBSCRIBE was granted. `None` for a session without an inbox.
     pub(crate) fn write_subscriptions(
-        &self,
+        self: &Arc<Self>,
         connection: &Connection,
         subscription_id: Option<NonZeroU32>,
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
         answers: &[SubscribeAnswer],
+        paths: PathChange,
     ) -> Option<Announced> {
         let link = connection.session.inbox.as_ref()?;
         let mut granted = Vec::new();
@@ -36,6 +39,9 @@ impl Broker {
             return None;
         }
         connection.session.pause_reading();
+        if paths.into_inbox || paths.out_of_inbox {
+            return Some(self.subscribe_with_path_change(connection.session.clone(), granted, paths));
+        }
         Some(self.subscribe_inbox(link, granted))
     }
 
@@ -58,7 +64,15 @@ impl Connection {
     /// session without an inbox.
     #[must_use]
     pub fn committed(&self) -> Option<BoxFuture<'static, bool>> {
-        Some(Box::pin(self.session.inbox.as_ref()?.committed()))
+        let link = self.session.inbox.as_ref()?;
+        let Some(proposed) = link.unsubscribing.lock().clone().filter(|proposed| !proposed.is_cancelled()) else {
+            return Some(Box::pin(link.committed()));
+        };
+        let session = self.session.clone();
+        Some(Box::pin(async move {
+            proposed.cancelled().await;
+            OptionFuture::from(session.inbox.as_deref().map(InboxLink::committed)).await.unwrap_or(false)
+        }))
     }
 }
 

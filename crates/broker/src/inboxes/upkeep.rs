@@ -1,15 +1,14 @@
-//! What the leader of an inbox group does for its sessions: it ends those whose time is over, and finds other members for
-//! the messages of shared subscriptions. All of it may be repeated by the next leader.
+//! What the leader of an inbox group does for its sessions: it ends those whose time is over, reports overflows, and
+//! starts the transfers of shared subscriptions. All of it may be repeated by the next leader.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use rollcall_contracts::Unserved;
-use rollcall_inbox::{Ask, Housekeeping, Outcome, Reader};
+use rollcall_inbox::{Ask, Housekeeping, Outcome, Overflow, Reader};
 use rollcall_types::LogIndex;
 
 use super::import::expiring_in;
@@ -23,13 +22,23 @@ const EXPIRED_AT_ONCE: u32 = 2048;
 /// Orphans that are on their way at once, and their bytes.
 const ORPHANS_AT_ONCE: (u32, u32) = (1024, 4 * 1024 * 1024);
 
+/// Overflows that one round reports.
+const OVERFLOWS_AT_ONCE: usize = 512;
+
+/// Each group runs one task of each kind at a time, so that a slow transfer delays no expiry.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    Sessions,
+    Transfers,
+}
+
 /// What there is to do in one group.
 #[derive(Default, PartialEq)]
 struct Chores {
     expire: bool,
+    /// Only a group of format 6 has them.
     orphans: bool,
-    /// Shared subscriptions whose absent members hold messages while another member is connected.
-    stranded: Vec<Arc<str>>,
+    overflows: Vec<Overflow>,
 }
 
 impl Broker {
@@ -40,14 +49,15 @@ impl Broker {
         while self.inboxes.log.is_some() {
             tokio::select! {
                 biased;
-                Some(group) = running.next() => drop(busy.remove(&group)),
+                Some(task) = running.next() => drop(busy.remove(&task)),
                 _ = ticks.tick() => for link in self.inboxes.groups.values().map(|readers| &readers.link) {
                     let chores = self.chores(link);
-                    if chores != Chores::default() && busy.insert(link.id) {
-                        running.push(async move {
-                            self.do_chores(link, chores).await;
-                            link.id
-                        });
+                    if chores != Chores::default() && busy.insert((link.id, Task::Sessions)) {
+                        running.push(self.do_chores(link, chores).map(|_| (link.id, Task::Sessions)).boxed());
+                    }
+                    let backlogs = self.shared_backlogs(link);
+                    if !backlogs.is_empty() && busy.insert((link.id, Task::Transfers)) {
+                        running.push(self.move_backlogs(link, backlogs).map(|()| (link.id, Task::Transfers)).boxed());
                     }
                 },
             }
@@ -58,9 +68,8 @@ impl Broker {
         let mut chores = Chores::default();
         link.log.look_if_leader(link.id, &mut |state, now| {
             let expire = state.next_expiry().is_some_and(|due| due <= now);
-            chores = Chores { expire, orphans: state.has_orphans(), stranded: state.stranded() };
+            chores = Chores { expire, orphans: state.has_orphans(), overflows: state.overflows(OVERFLOWS_AT_ONCE) };
         });
-        chores.stranded.retain(|shared| self.peers.has_connected_member(shared));
         chores
     }
 
@@ -71,11 +80,14 @@ impl Broker {
         {
             self.sessions_ended(sessions);
         }
-        // Only a node that serves knows all members.
+        // Only a node that serves knows all subscribers.
         let incarnation = self.lease.serving().filter(|_| self.peers.inbox_routes_pending().is_none())?;
-        if !chores.orphans {
-            housekeep(Housekeeping::Reassign(chores.stranded.into_iter().next()?)).await?;
+        if !chores.overflows.is_empty() {
+            self.report_overflows(&chores.overflows);
+            housekeep(Housekeeping::DropsReported(chores.overflows.into_iter().map(|one| one.client_id).collect()))
+                .await?;
         }
+        chores.orphans.then_some(())?;
         let ask = Ask { reader: Reader::Orphans, from: 0, messages: ORPHANS_AT_ONCE.0, bytes: ORPHANS_AT_ONCE.1 };
         let page = link.log.read(link.id, LogIndex(0), vec![ask]).await.ok()?.pop()??;
         let (expired, orphans): (Vec<_>, Vec<_>) =

@@ -20,7 +20,7 @@ use crate::client_session::ClientSession;
 use crate::metrics::DropReason;
 use crate::publish::backpressure::wait_for_pressure;
 use crate::publish::origin::Origin;
-use crate::publish::verdict::{LaterVerdict, Published};
+use crate::publish::verdict::{LaterVerdict, Published, Taken};
 use crate::{Broker, Connection};
 
 /// Longest wait of a message for room in the queue to a group.
@@ -36,14 +36,14 @@ impl Broker {
         groups.find_map(|group| log.room(group))
     }
 
-    /// Proposes the message to each group now. Resolves to true when all have it.
+    /// Proposes the message to each group now. Resolves when all have it.
     pub(crate) fn write_to_inboxes(
         self: &Arc<Self>,
         from: &impl Origin,
         message: &Arc<Message>,
         id: u64,
         wanting: Wanting,
-    ) -> BoxFuture<'static, bool> {
+    ) -> BoxFuture<'static, Taken> {
         let (incarnation, client_hash) = (from.incarnation(), from.client_hash());
         let propose = |(group, to)| {
             let publish = Publish { message: message.clone(), publisher: from.publisher(), id, to };
@@ -52,17 +52,17 @@ impl Broker {
         let proposals: Vec<_> = wanting.into_iter().map(propose).collect();
         let (broker, message, began) = (self.clone(), message.clone(), Instant::now());
         Box::pin(async move {
-            let mut pressure = 0;
+            let (mut pressure, mut taken) = (0, Ok(()));
             for (group, proposed) in proposals {
-                let Some(Ok(Outcome::Queued(queued))) = proposed.await else { return false };
+                let Some(Ok(Outcome::Queued(queued))) = proposed.await else { return Err(PublishVerdict::Failed) };
                 pressure = pressure.max(queued.pressure);
                 for shared in queued.unserved {
                     let unserved = Unserved { group: shared, tried: [Home::Inboxes(group)].into(), client_hash };
-                    Box::pin(broker.dispatch_again(&message, unserved)).await;
+                    taken = taken.and(Box::pin(broker.dispatch_for_publisher(&message, unserved)).await);
                 }
             }
             broker.ease_inboxes(began, pressure).await;
-            broker.lease.may_serve(incarnation)
+            taken.and(broker.taken_under_lease(incarnation))
         })
     }
 
@@ -102,18 +102,23 @@ impl Broker {
         let (broker, began) = (self.clone(), Instant::now());
         let all = Box::pin(async move {
             let outcome = proposed.await;
-            if let Some(Outcome::Queued(queued)) = &outcome {
+            if let Ok(Outcome::Queued(queued)) = &outcome {
                 let mut pressure = queued.pressure;
                 for other in probed {
                     let asked = other.probe.ask(&*other.link.log, other.link.id, &message.topic, began, now);
                     pressure = pressure.max(Box::pin(asked).await);
                 }
                 broker.ease_inboxes(began, pressure).await;
-                return true;
+                return Ok(());
             }
-            // A refusal would free an identifier that may be noted.
-            from.order(if outcome.is_some() { Order::Takeover } else { Order::NodeLost });
-            false
+            match outcome {
+                // Nothing was proposed.
+                Err(rejected @ PublishVerdict::QueueFull { .. }) => return Err(rejected),
+                // A refusal would free an identifier that may be noted.
+                Err(_) => from.order(Order::NodeLost),
+                Ok(_) => from.order(Order::Takeover),
+            };
+            Err(PublishVerdict::Failed)
         });
         Published::Later(LaterVerdict { matched: true, all })
     }
@@ -124,23 +129,24 @@ impl Broker {
         link: &InboxLink,
         accept: Operation,
         direct: Published,
-    ) -> BoxFuture<'static, Option<Outcome>> {
+    ) -> BoxFuture<'static, Result<Outcome, PublishVerdict>> {
         let mut accepting = link.accepting.lock();
         let earlier = accepting.take().filter(|earlier| !earlier.is_cancelled());
         if earlier.is_none() && matches!(direct, Published::Now(PublishVerdict::Accepted { .. })) {
             let proposed = link.propose(accept);
-            return Box::pin(async move { proposed.await.ok() });
+            return Box::pin(async move { proposed.await.or(Err(PublishVerdict::Failed)) });
         }
         let turn = accepting.insert(CancellationToken::new()).clone().drop_guard();
         let (group, incarnation) = (link.group.clone(), link.incarnation);
         let task = self.publishes.spawn(async move {
-            let is_accepted = matches!(direct.verdict().await, PublishVerdict::Accepted { .. });
+            let verdict = direct.verdict().await;
             OptionFuture::from(earlier.map(CancellationToken::cancelled_owned)).await;
-            let proposed = is_accepted.then(|| group.log.propose(group.id, incarnation, accept))?;
+            let PublishVerdict::Accepted { .. } = verdict else { return Err(verdict) };
+            let proposed = group.log.propose(group.id, incarnation, accept);
             drop(turn);
-            proposed.await.ok()
+            proposed.await.or(Err(PublishVerdict::Failed))
         });
-        Box::pin(async move { task.await.ok().flatten() })
+        Box::pin(async move { task.await.unwrap_or(Err(PublishVerdict::Failed)) })
     }
 
     /// Offers a message to the members of a shared subscription in one group. False when none has taken it.
@@ -148,7 +154,8 @@ impl Broker {
         &self,
         group: InboxGroup,
         message: &Arc<Message>,
-        unserved: &Unserved,
+        filter: &Arc<str>,
+        choice: Choice,
     ) -> bool {
         if let Some(room) = self.inbox_room([group].into_iter())
             && timeout(ROOM_WITHIN, room).await.is_err()
@@ -156,7 +163,7 @@ impl Broker {
             return false;
         }
         let Some(incarnation) = self.lease.serving() else { return false };
-        let to = Recipients { plain: false, shared: vec![unserved.group.clone()], choice: Choice::InTurn };
+        let to = Recipients { plain: false, shared: vec![filter.clone()], choice };
         let publish = Publish { message: message.clone(), publisher: None, id: 0, to };
         let outcome = self.propose_publish(group, incarnation, publish).await;
         matches!(outcome, Some(Ok(Outcome::Queued(queued))) if queued.unserved.is_empty())

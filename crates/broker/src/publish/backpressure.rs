@@ -121,6 +121,8 @@ pub(crate) struct Slow {
     spells: Vec<Arc<Spell>>,
     pressure: u32,
     of_all: bool,
+    /// A queue was full, and the queue policy is `reject`.
+    pub(crate) is_rejected: bool,
 }
 
 impl Slow {

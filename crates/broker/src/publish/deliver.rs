@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use rollcall_contracts::{EVENTS_ROOT, NodeDelivery};
+use rollcall_inbox::Overflow;
 use rollcall_session::{Delivery, Offered, QueueLimits};
-use rollcall_types::{BootTime, Message, QoS};
+use rollcall_types::{BootTime, Message, QoS, QueuePolicy};
 
 use crate::Broker;
 use crate::client_session::{ClientSession, Over};
@@ -82,12 +83,33 @@ impl Broker {
             self.note_missed(session, is_event(&delivery));
             return false;
         }
-        let (qos, taken) = (delivery.qos, self.put(session, delivery, now, slow));
-        if !taken {
-            let away = qos == QoS::AtMostOnce && !session.is_held();
-            self.metrics.dropped(if away { DropReason::ClientAway } else { DropReason::QueueFull });
+        if self.config.queue_policy == QueuePolicy::DropOldest {
+            let dropped = session.drop_oldest_for(&delivery, self.queue_limits());
+            self.count_overflow(session, dropped);
+            self.note_missed(session, dropped > 0 && is_event(&delivery));
         }
-        taken
+        let (qos, taken) = (delivery.qos, self.put(session, delivery, now, slow));
+        if taken {
+            return true;
+        }
+        if qos == QoS::AtMostOnce && !session.is_held() {
+            self.metrics.dropped(DropReason::ClientAway);
+        } else if session.is_over() {
+            self.metrics.dropped(DropReason::QueueFull);
+        } else {
+            self.count_overflow(session, 1);
+            slow.is_rejected |= qos > QoS::AtMostOnce && self.config.queue_policy == QueuePolicy::Reject;
+        }
+        false
+    }
+
+    /// Counts messages that a queue in memory has lost, and reports the first ones of a session.
+    fn count_overflow(&self, session: &ClientSession, dropped: usize) {
+        (0..dropped).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
+        if dropped > 0 && session.note_overflow() {
+            let (client_id, username) = (session.client_id.clone(), session.username.clone());
+            self.report_overflows(&[Overflow { client_id, username, epoch: session.epoch(), dropped: dropped as u64 }]);
+        }
     }
 
     /// Queues one delivery that was charged already. True when it is in the queue.
@@ -111,7 +133,7 @@ impl Broker {
         match offered {
             Ok(Offered::Queued) => {}
             Ok(Offered::QueuedInsteadOf(dropped)) => {
-                (0..dropped).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
+                self.count_overflow(session, dropped);
                 self.note_missed(session, is_event);
             }
             Ok(Offered::Full | Offered::NotKept) | Err(Over) => {

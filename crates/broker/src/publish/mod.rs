@@ -2,6 +2,7 @@
 
 pub(crate) mod backpressure;
 pub(crate) mod deliver;
+pub(crate) mod full_queues;
 pub(crate) mod message_rate;
 pub(crate) mod origin;
 pub(crate) mod point_to_point;
@@ -19,10 +20,10 @@ use crate::{
         origin::{Client, Origin},
         rate_wait::wait_ms,
         redispatch::not_here,
-        verdict::{BeforeDelivery, LaterVerdict, Published},
+        verdict::{BeforeDelivery, LaterVerdict, Published, REJECTED_LATE, Taken},
     },
 };
-use rollcall_contracts::{Account, Asked, FanOut, PendingAcks};
+use rollcall_contracts::{Account, Asked, FanOut, PeerAcks, PendingAcks};
 
 use rollcall_session::{ClientLimit, PublishVerdict, Receipt};
 use rollcall_types::{Incarnation, Message, QoS};
@@ -46,6 +47,7 @@ struct TakenHere {
     unserved: Vec<Arc<str>>,
     client_hash: u64,
     eased: Option<Eased>,
+    is_rejected: bool,
 }
 
 impl Broker {
@@ -60,7 +62,7 @@ impl Broker {
         if let Err(verdict) = self.admit_publish(from, message) {
             return Published::Now(verdict);
         }
-        self.hand_on(&Client(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
+        self.hand_on_unless_full(&Client(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
     }
 
     /// Hands on a message that was admitted before, now that there is room for it ([`Broker::room_to_publish`]) or what had to
@@ -71,7 +73,7 @@ impl Broker {
         message: &Arc<Message>,
         receipt: Option<Receipt>,
     ) -> Published {
-        self.hand_on(&Client(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
+        self.hand_on_unless_full(&Client(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
     }
 
     /// A message that is admitted goes its way. `acknowledged`: its publisher hears what becomes of it.
@@ -148,7 +150,10 @@ impl Broker {
                     if let Some(eased) = eased {
                         eased.await;
                     }
-                    matches!(spread.verdict().await, PublishVerdict::Accepted { .. })
+                    match spread.verdict().await {
+                        PublishVerdict::Accepted { .. } => Ok(()),
+                        verdict => Err(verdict),
+                    }
                 });
                 Published::Later(LaterVerdict { matched: true, all })
             }
@@ -203,8 +208,12 @@ impl Broker {
                 }
             })));
         }
+        let Some(noted) = noted else {
+            // Inboxes first: a subscription that changes to QoS 0 meanwhile either waits for this write or is seen by the next step.
+            let written = self.write_to_inboxes(from, message, id, wanting);
+            return self.spread_to_nodes(from, message, spread).and(written);
+        };
         let direct = self.spread_to_nodes(from, message, spread);
-        let Some(noted) = noted else { return direct.and(self.write_to_inboxes(from, message, id, wanting)) };
         let (broker, message) = (self.clone(), message.clone());
         direct.then(move |direct| broker.accept(noted, (message, id), wanting, direct))
     }
@@ -219,9 +228,9 @@ impl Broker {
             self.peers.publish_to_peers(message.clone(), spread.peers);
             return Published::Now(PublishVerdict::Accepted { matched });
         }
-        let eased = self.eased(slow);
+        let (is_rejected, eased) = (slow.is_rejected, self.eased(slow));
         // The usual case on one node, which should cost nothing more.
-        if unserved.is_empty() && self.peers.concerns_nobody(&spread) {
+        if unserved.is_empty() && !is_rejected && self.peers.concerns_nobody(&spread) {
             return match eased {
                 None => Published::Now(self.verdict_under_lease(from.incarnation(), matched)),
                 Some(eased) => self.accepted_once_eased(eased, matched, from.incarnation()),
@@ -229,7 +238,7 @@ impl Broker {
         }
         let mut queued = self.peers.clone().publish(message.clone(), spread);
         let (broker, message, incarnation) = (self.clone(), message.clone(), from.incarnation());
-        let here = TakenHere { matched, unserved, client_hash, eased };
+        let here = TakenHere { matched, unserved, client_hash, eased, is_rejected };
         let follow = move |charge: PendingAcks| broker.after(charge, here, message, incarnation);
         // Most of the time there is room, and nothing to wait for.
         match Pin::new(&mut queued).poll(&mut Context::from_waker(Waker::noop())) {
@@ -245,12 +254,17 @@ impl Broker {
         if holds { PublishVerdict::Accepted { matched } } else { PublishVerdict::Failed }
     }
 
+    /// The same for a verdict that comes later.
+    pub(crate) fn taken_under_lease(&self, incarnation: Incarnation) -> Taken {
+        if self.lease.may_serve(incarnation) { Ok(()) } else { Err(PublishVerdict::Failed) }
+    }
+
     /// Nothing is left but to wait for slow consumers of this node.
     fn accepted_once_eased(self: &Arc<Self>, eased: Eased, matched: bool, incarnation: Incarnation) -> Published {
         let broker = self.clone();
         let all = Box::pin(async move {
             eased.await;
-            broker.lease.may_serve(incarnation)
+            broker.taken_under_lease(incarnation)
         });
         Published::Later(LaterVerdict { matched, all })
     }
@@ -263,23 +277,24 @@ impl Broker {
         message: Arc<Message>,
         incarnation: Incarnation,
     ) -> Published {
-        let TakenHere { matched, unserved, client_hash, eased } = here;
+        let TakenHere { matched, unserved, client_hash, eased, is_rejected } = here;
         // Also one that came to want it since it was decided who does.
         let matched = matched || charge.nodes > 0;
-        if charge.nodes == 0 && unserved.is_empty() && eased.is_none() {
+        if charge.nodes == 0 && unserved.is_empty() && eased.is_none() && !is_rejected {
             return Published::Now(self.verdict_under_lease(incarnation, matched));
         }
         let all = Box::pin(async move {
-            let elsewhere = charge.taken.await;
+            let PeerAcks { unserved: elsewhere, rejected } = charge.taken.await;
+            let mut taken = if is_rejected || rejected { Err(REJECTED_LATE) } else { Ok(()) };
             let here = unserved.into_iter().map(|group| not_here(group, client_hash));
             for one in here.chain(elsewhere) {
                 // Boxed: few messages need it, and every one would keep room for it.
-                Box::pin(self.dispatch_again(&message, one)).await;
+                taken = taken.and(Box::pin(self.dispatch_for_publisher(&message, one)).await);
             }
             if let Some(eased) = eased {
                 eased.await;
             }
-            self.lease.may_serve(incarnation)
+            taken.and(self.taken_under_lease(incarnation))
         });
         Published::Later(LaterVerdict { matched, all })
     }

@@ -17,8 +17,12 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
     /// What the message is handed on under: what the other nodes say counts only while its lease is valid.
     fn incarnation(&self) -> Incarnation;
 
+    fn client_id(&self) -> &ClientId;
+
     /// Hash of its client id, for shared subscriptions that go by it.
-    fn client_hash(&self) -> u64;
+    fn client_hash(&self) -> u64 {
+        hash_of_client(self.client_id().as_str())
+    }
 
     /// The identifier of a QoS 2 message, where the publisher's inbox has to note it.
     fn to_note(&self) -> Option<NonZeroU16> {
@@ -44,8 +48,8 @@ impl Origin for Client {
         self.0.incarnation
     }
 
-    fn client_hash(&self) -> u64 {
-        hash_of_client(self.0.client_id.as_str())
+    fn client_id(&self) -> &ClientId {
+        &self.0.client_id
     }
 
     fn to_note(&self) -> Option<NonZeroU16> {
@@ -69,7 +73,7 @@ impl Origin for WithoutConnection {
         self.incarnation
     }
 
-    fn client_hash(&self) -> u64 {
-        hash_of_client(self.client_id.as_str())
+    fn client_id(&self) -> &ClientId {
+        &self.client_id
     }
 }

@@ -5,18 +5,26 @@
 //! leaves, and a will that is due, has no publisher that waits: it queues up here, bounded.
 
 use crate::{
-    Broker, client_session::ClientSession, metrics::DropReason, publish::backpressure::Slow, subscriptions::Wanted,
+    Broker,
+    client_session::ClientSession,
+    metrics::DropReason,
+    publish::{
+        backpressure::Slow,
+        verdict::{REJECTED_LATE, Taken},
+    },
+    subscriptions::Wanted,
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{FanOut, NodeDelivery, Unserved};
+use rollcall_inbox::Choice;
 use rollcall_session::Delivery;
-use rollcall_types::{BootTime, Home, Message, QoS};
+use rollcall_types::{BootTime, Home, Message, QoS, QueuePolicy};
 use std::{collections::BTreeSet, fmt, sync::Arc};
 use tokio::{sync::mpsc, task::JoinSet};
 
 /// Members of a group on this node that are tried for one message.
 const MEMBERS_TRIED: usize = 4;
-/// Nodes that are tried for one message of a group before it counts as dropped.
+/// Nodes that are tried for one message. All inbox groups are tried too.
 const NODES_TRIED: usize = 8;
 /// Messages without a publisher that wait for a member; beyond it they count as dropped.
 const ORPHANS_MAX: usize = 65_536;
@@ -96,18 +104,56 @@ impl Broker {
         false
     }
 
-    /// Hands a message to another node with members of the group until one of them has it, or enough were tried.
+    /// Offers a message to the other members of its group. If none has space, the queue policy applies.
     pub(crate) async fn dispatch_again(&self, message: &Arc<Message>, unserved: Unserved) {
-        let mut unserved = unserved;
+        let group = unserved.group.clone();
+        if !self.offer_to_other_homes(message, unserved).await {
+            self.overflow_member(message, &group).await;
+        }
+    }
+
+    /// The same for a message whose publisher waits, and can be rejected.
+    pub(crate) async fn dispatch_for_publisher(&self, message: &Arc<Message>, unserved: Unserved) -> Taken {
+        let group = unserved.group.clone();
+        if self.offer_to_other_homes(message, unserved).await {
+            return Ok(());
+        }
+        if self.config.queue_policy == QueuePolicy::Reject && !self.peers.member_homes(&group).is_empty() {
+            self.metrics.limited("queue_full");
+            return Err(REJECTED_LATE);
+        }
+        self.overflow_member(message, &group).await;
+        Ok(())
+    }
+
+    /// Gives the message to a full inbox, so that the policy applies and a session shows the loss.
+    async fn overflow_member(&self, message: &Arc<Message>, filter: &Arc<str>) {
+        let among_inboxes = Unserved { group: filter.clone(), tried: self.homes_without_inbox(filter), client_hash: 0 };
+        if self.inbox_log().is_some_and(|log| log.has_format_7())
+            && let Some(Home::Inboxes(group)) = self.peers.choose_again(&among_inboxes)
+            && self.offer_to_members(group, message, filter, Choice::Overflow).await
+        {
+            return;
+        }
+        self.metrics.dropped(DropReason::NoMember);
+    }
+
+    fn homes_without_inbox(&self, filter: &str) -> BTreeSet<Home> {
+        let homes = self.peers.member_homes(filter).into_iter().map(|(home, _)| home);
+        homes.filter(|home| !matches!(home, Home::Inboxes(_))).collect()
+    }
+
+    /// Tries the homes with members that were not tried yet. False if none has taken the message.
+    pub(crate) async fn offer_to_other_homes(&self, message: &Arc<Message>, mut unserved: Unserved) -> bool {
         // It was waited for already, and is one of few.
         let mut slow = Slow::default();
-        while unserved.tried.len() < NODES_TRIED
+        while unserved.tried.iter().filter(|home| !matches!(home, Home::Inboxes(_))).count() < NODES_TRIED
             && let Some(home) = self.peers.choose_again(&unserved)
         {
             let Unserved { group, client_hash, .. } = &unserved;
             let failed = match home {
                 Home::Here => !self.queue_for_member(message, (group, *client_hash), 0, self.lease.now(), &mut slow),
-                Home::Inboxes(inboxes) => !self.offer_to_members(inboxes, message, &unserved).await,
+                Home::Inboxes(inboxes) => !self.offer_to_members(inboxes, message, group, Choice::InTurn).await,
                 Home::Peer(node) => {
                     let part =
                         NodeDelivery { groups: vec![group.clone()], client_hash: *client_hash, ..NodeDelivery::none() };
@@ -117,15 +163,15 @@ impl Broker {
                         inboxes: Vec::new(),
                         view: None,
                     };
-                    !self.peers.clone().publish(message.clone(), spread).await.taken.await.is_empty()
+                    !self.peers.clone().publish(message.clone(), spread).await.taken.await.unserved.is_empty()
                 }
             };
             if !failed {
-                return;
+                return true;
             }
             unserved.tried.insert(home);
         }
-        self.metrics.dropped(DropReason::NoMember);
+        false
     }
 
     /// What an ended session owed to shared subscriptions goes to other members. It was charged before. Who published it

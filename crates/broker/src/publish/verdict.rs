@@ -9,6 +9,12 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+/// Whether all recipients have a message, or the verdict if not.
+pub(crate) type Taken = Result<(), PublishVerdict>;
+
+/// A queue was found full only after other subscribers may have received the message.
+pub(crate) const REJECTED_LATE: PublishVerdict = PublishVerdict::QueueFull { may_have_happened: true };
+
 /// What became of a publish.
 #[derive(Debug)]
 pub enum Published {
@@ -54,11 +60,11 @@ impl Published {
     }
 
     /// Accepted only if others who want the message have it, too.
-    pub(crate) fn and(self, others: BoxFuture<'static, bool>) -> Published {
+    pub(crate) fn and(self, others: BoxFuture<'static, Taken>) -> Published {
         self.then(|published| {
             let all = match published {
                 Published::Now(PublishVerdict::Accepted { .. }) => others,
-                Published::Later(later) => Box::pin(async move { later.all.await && others.await }),
+                Published::Later(later) => Box::pin(async move { later.all.await.and(others.await) }),
                 refused => return refused,
             };
             Published::Later(LaterVerdict { matched: true, all })
@@ -82,7 +88,7 @@ impl Published {
 /// silent node is fenced, and a wait is bounded.
 pub struct LaterVerdict {
     pub(crate) matched: bool,
-    pub(crate) all: Pin<Box<dyn Future<Output = bool> + Send>>,
+    pub(crate) all: Pin<Box<dyn Future<Output = Taken> + Send>>,
 }
 
 impl Future for LaterVerdict {
@@ -90,7 +96,7 @@ impl Future for LaterVerdict {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<PublishVerdict> {
         let all = ready!(self.all.as_mut().poll(cx));
-        Poll::Ready(if all { PublishVerdict::Accepted { matched: self.matched } } else { PublishVerdict::Failed })
+        Poll::Ready(all.err().unwrap_or(PublishVerdict::Accepted { matched: self.matched }))
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     client_session::ClientSession,
     handover::wire::MovedSubscription,
     subscriptions::{
-        options::Options,
+        options::{InInbox, Options},
         shared::{Groups, Joined},
     },
 };
@@ -22,7 +22,13 @@ use rollcall_contracts::{Announced, EVENTS_ROOT, NodeDelivery, RouteBoard, clien
 use rollcall_routing::{Added, Affinity, Strategy, SubscriptionTable, split_shared};
 use rollcall_session::RequestedSubscription;
 use rollcall_types::{Message, QoS};
-use std::{cell::LazyCell, cmp::Ordering, fmt, num::NonZeroU32, sync::Arc};
+use std::{
+    cell::LazyCell,
+    cmp::Ordering,
+    fmt,
+    num::NonZeroU32,
+    sync::{Arc, atomic},
+};
 
 /// Who wants what on this node.
 #[derive(Debug, Default)]
@@ -53,6 +59,21 @@ pub(crate) struct Most {
     /// 0: no limit.
     pub(crate) of_client: usize,
     pub(crate) in_all: usize,
+}
+
+/// What a SUBSCRIBE did to one filter.
+#[derive(Clone, Copy)]
+pub(crate) struct Entered {
+    pub(crate) is_new: bool,
+    pub(crate) path: PathChange,
+}
+
+/// Where the QoS 1 and 2 messages of a session with an inbox may change their path.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct PathChange {
+    /// [`Subscriptions::settle`] must follow.
+    pub(crate) into_inbox: bool,
+    pub(crate) out_of_inbox: bool,
 }
 
 /// Why a subscription was not made.
@@ -97,8 +118,11 @@ impl Subscriptions {
 
     /// Makes or replaces a subscription, and announces it. True when it is new.
     fn enter(&self, inner: &mut Inner, session: &Arc<ClientSession>, filter: &str, options: Options) -> bool {
-        let before = inner.granted(session, filter).map(|granted| session.reads_from_inbox(granted.qos));
-        let qos_0_only = session.reads_from_inbox(options.qos);
+        let before = inner.uses_inbox(session, filter);
+        let qos_0_only = session.reads_from_inbox(options.matched_qos());
+        if let Some(link) = session.inbox.as_ref().filter(|_| !qos_0_only && split_shared(filter).is_none()) {
+            link.has_qos_0.store(true, atomic::Ordering::Relaxed);
+        }
         inner.add(session, filter, options);
         if before != Some(qos_0_only) {
             self.routes.announce_change(&inner.groups, filter, true, qos_0_only);
@@ -111,10 +135,24 @@ impl Subscriptions {
 
     /// Takes a subscription away, and announces it.
     fn take(&self, inner: &mut Inner, session: &Arc<ClientSession>, filter: &str) -> Option<Granted> {
-        let granted = inner.granted(session, filter)?;
+        let options = inner.options(session, filter)?;
         inner.remove(session, filter);
-        self.routes.announce_change(&inner.groups, filter, false, session.reads_from_inbox(granted.qos));
-        Some(granted)
+        self.routes.announce_change(&inner.groups, filter, false, session.reads_from_inbox(options.matched_qos()));
+        Some(Granted { qos: options.qos, subscription_id: options.subscription_id })
+    }
+
+    /// The inbox takes the QoS 1 and 2 messages of these subscriptions now.
+    pub(crate) fn settle(&self, session: &Arc<ClientSession>, filters: &[String]) {
+        let mut inner = self.inner.write();
+        for filter in filters {
+            if let Some(options) = inner.options(session, filter).filter(|one| one.in_inbox != InInbox::Settled) {
+                self.enter(&mut inner, session, filter, Options { in_inbox: InInbox::Settled, ..options });
+            }
+        }
+    }
+
+    pub(crate) fn has(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
+        self.inner.read().options(session, filter).is_some()
     }
 
     /// Sessions without a connection that are subscribed to something.
@@ -142,20 +180,14 @@ impl Subscriptions {
         inner.table.len() + inner.groups.len()
     }
 
-    /// True when the subscription is new to its session.
+    /// Makes or replaces a subscription.
     pub(crate) fn add(
         &self,
         connection: &Connection,
         requested: &RequestedSubscription,
         subscription_id: Option<NonZeroU32>,
         most: Most,
-    ) -> Result<bool, NotAdded> {
-        let options = Options {
-            qos: requested.qos,
-            no_local: requested.no_local,
-            retain_as_published: requested.retain_as_published,
-            subscription_id,
-        };
+    ) -> Result<Entered, NotAdded> {
         let session = &connection.session;
         let filter = requested.filter.as_str();
         let subscriber = Subscriber(session.clone());
@@ -173,7 +205,19 @@ impl Subscriptions {
         if inner.table.len() + inner.groups.len() >= most.in_all && !has {
             return Err(NotAdded::TooMany("subscriptions"));
         }
-        Ok(self.enter(&mut inner, session, filter, options))
+        let RequestedSubscription { qos, no_local, retain_as_published, .. } = *requested;
+        let (used_inbox, uses_inbox) = (inner.uses_inbox(session, filter), session.reads_from_inbox(qos));
+        let in_inbox = match used_inbox {
+            Some(false) if uses_inbox => InInbox::Upgrading,
+            None if uses_inbox && session.may_overlap_qos_0(filter) => InInbox::Adding,
+            _ => InInbox::Settled,
+        };
+        let options = Options { qos, no_local, retain_as_published, subscription_id, in_inbox };
+        let path = PathChange {
+            into_inbox: in_inbox != InInbox::Settled,
+            out_of_inbox: used_inbox == Some(true) && !uses_inbox,
+        };
+        Ok(Entered { is_new: self.enter(&mut inner, session, filter, options), path })
     }
 
     /// What the subscription was granted with; `None` when there was none.
@@ -205,6 +249,7 @@ impl Subscriptions {
                 no_local: one.no_local,
                 retain_as_published: one.retain_as_published,
                 subscription_id: one.subscription_id,
+                in_inbox: InInbox::Settled,
             };
             self.enter(&mut inner, session, &one.filter, options);
         }
@@ -236,8 +281,7 @@ impl Subscriptions {
         let mut inner = self.inner.write();
         let plain: Vec<String> = inner.table.filters_of(&subscriber).collect();
         for filter in &plain {
-            let qos_0_only = session.has_inbox()
-                && inner.granted(session, filter).is_some_and(|granted| session.reads_from_inbox(granted.qos));
+            let qos_0_only = session.has_inbox() && inner.uses_inbox(session, filter) == Some(true);
             self.routes.announce_change(&inner.groups, filter, false, qos_0_only);
         }
         inner.table.remove_all(&subscriber);
@@ -266,7 +310,8 @@ impl Subscriptions {
             inner.table.for_each_match(topic, |subscriber, options| {
                 matched = true;
                 let own = options.no_local && from.is_some_and(|from| from.number == subscriber.0.number);
-                if !own {
+                let is_pending = options.in_inbox == InInbox::Adding && message.qos > QoS::AtMostOnce;
+                if !own && !is_pending {
                     matches.push((&subscriber.0, options));
                 }
             });
@@ -276,7 +321,7 @@ impl Subscriptions {
         for (session, options) in matches {
             match wanted.last_mut() {
                 Some(last) if last.session.number == session.number => {
-                    last.qos = last.qos.max(options.qos); // MQTT-3.3.4-2
+                    last.qos = last.qos.max(options.matched_qos()); // MQTT-3.3.4-2
                     last.retain_as_published |= options.retain_as_published;
                     last.subscription_ids.extend(options.subscription_id);
                 }
@@ -338,7 +383,7 @@ fn affinity_of(message: &Message) -> Option<Affinity> {
 
 impl Options {
     fn moved(self, filter: String) -> MovedSubscription {
-        let Options { qos, no_local, retain_as_published, subscription_id } = self;
+        let Options { qos, no_local, retain_as_published, subscription_id, .. } = self;
         MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id }
     }
 }
@@ -377,13 +422,17 @@ impl Inner {
         is_new
     }
 
-    fn granted(&self, session: &Arc<ClientSession>, filter: &str) -> Option<Granted> {
-        let options = if split_shared(filter).is_some() {
+    /// Whether the QoS 1 and 2 messages of a subscription come from the inbox; `None` if there is no such subscription.
+    fn uses_inbox(&self, session: &Arc<ClientSession>, filter: &str) -> Option<bool> {
+        self.options(session, filter).map(|options| session.reads_from_inbox(options.matched_qos()))
+    }
+
+    fn options(&self, session: &Arc<ClientSession>, filter: &str) -> Option<Options> {
+        if split_shared(filter).is_some() {
             self.groups.options_of(session.number).find(|(whole, _)| *whole == filter).map(|(_, options)| *options)
         } else {
             self.table.options_of(&Subscriber(session.clone()), filter).copied()
-        };
-        options.map(|options| Granted { qos: options.qos, subscription_id: options.subscription_id })
+        }
     }
 
     fn remove(&mut self, session: &Arc<ClientSession>, filter: &str) -> bool {
@@ -405,7 +454,7 @@ impl Wanted {
     fn by(session: &Arc<ClientSession>, options: &Options, group: Option<Arc<str>>) -> Self {
         Wanted {
             session: session.clone(),
-            qos: options.qos,
+            qos: options.matched_qos(),
             retain_as_published: options.retain_as_published,
             subscription_ids: options.subscription_id.into_iter().collect(),
             group,

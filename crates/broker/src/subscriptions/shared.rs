@@ -145,7 +145,7 @@ impl Groups {
         let group = self.by_name.get(whole).and_then(|number| self.by_number.get(number));
         for (member, options) in group.iter().flat_map(|group| &group.members) {
             match member.is_held() {
-                _ if member.reads_from_inbox(options.qos) => with_inbox += 1,
+                _ if member.reads_from_inbox(options.matched_qos()) => with_inbox += 1,
                 true => held += 1,
                 false => away += 1,
             }
@@ -203,7 +203,7 @@ impl Groups {
 
 /// Whether this node may choose the member for a message of this QoS. Otherwise its inbox group does.
 fn gets_directly((member, options): &(Arc<ClientSession>, Options), qos: QoS) -> bool {
-    !member.reads_from_inbox(options.qos.min(qos))
+    !member.reads_from_inbox(options.matched_qos().min(qos))
 }
 
 /// A place among so many.

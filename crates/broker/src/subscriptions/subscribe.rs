@@ -4,7 +4,7 @@
 use crate::{
     Broker, Connection, Subscribed,
     publish::rate_wait::wait_ms,
-    subscriptions::{Granted, Most, NotAdded},
+    subscriptions::{Entered, Granted, Most, NotAdded, PathChange},
 };
 use rollcall_contracts::{CapacityLimit, Rated, SubscriptionChange};
 use rollcall_inbox::Operation;
@@ -32,13 +32,16 @@ impl Broker {
         let over_rate = self.admission.admit(Rated::Subscribes).is_err().then_some(ReasonCode::QuotaExceeded);
         self.limits.ask(CapacityLimit::Subscriptions, filters.len());
         let most = Most { of_client: self.config.client_filters, in_all: self.subscriptions_here_max() };
+        let mut paths = PathChange::default();
         let answer = |(requested, refused): &(RequestedSubscription, Option<ReasonCode>)| {
             let refused = refused.or(over_rate).or_else(|| self.refuse_subscription(connection, requested));
             if let Some(code) = refused {
                 return SubscribeAnswer::Refused(code);
             }
             match self.subscriptions.add(connection, requested, subscription_id, most) {
-                Ok(is_new) => {
+                Ok(Entered { is_new, path }) => {
+                    paths.into_inbox |= path.into_inbox;
+                    paths.out_of_inbox |= path.out_of_inbox;
                     let granted = Granted { qos: requested.qos, subscription_id };
                     let filter = requested.filter.as_str();
                     self.subscription_changed(connection, SubscriptionChange::Subscribed, filter, granted, user);
@@ -52,7 +55,7 @@ impl Broker {
             }
         };
         let answers: Vec<_> = filters.iter().map(answer).collect();
-        let written = self.write_subscriptions(connection, subscription_id, filters, &answers);
+        let written = self.write_subscriptions(connection, subscription_id, filters, &answers, paths);
         // Whoever looked through the subscriptions meanwhile may not have seen these.
         if self.admission.access_version() != access_version {
             self.recheck(connection);
@@ -73,7 +76,7 @@ impl Broker {
     /// # Errors
     /// When there are too many in this second. Nothing has changed.
     pub fn unsubscribe(
-        &self,
+        self: &Arc<Self>,
         connection: &Arc<Connection>,
         filters: &[String],
         user: &[(String, String)],
@@ -85,30 +88,39 @@ impl Broker {
 
     /// Unsubscribes after [`Broker::room_to_unsubscribe`].
     pub fn unsubscribe_again(
-        &self,
+        self: &Arc<Self>,
         connection: &Arc<Connection>,
         filters: &[String],
         user: &[(String, String)],
     ) -> Vec<UnsubscribeAnswer> {
-        let remove = |filter: &String| match self.take_subscription(connection, filter, user) {
-            true => UnsubscribeAnswer::Removed,
-            false => UnsubscribeAnswer::NoneThere,
+        let mut out_of_inbox = false;
+        let remove = |filter: &String| match self.remove_from_table(connection, filter, user) {
+            Some(Granted { qos, .. }) => {
+                out_of_inbox |=
+                    connection.session.reads_from_inbox(qos) && connection.session.may_overlap_qos_0(filter);
+                UnsubscribeAnswer::Removed
+            }
+            None => UnsubscribeAnswer::NoneThere,
         };
         let answers = filters.iter().map(remove).collect();
+        self.write_unsubscribe(&connection.session, filters.to_vec(), out_of_inbox);
         self.count_subscriptions();
         answers
     }
 
     /// Removes one subscription and reports it; false if there was none.
     pub(crate) fn take_subscription(&self, connection: &Connection, filter: &str, user: &[(String, String)]) -> bool {
-        let removed = self.subscriptions.remove(connection, filter);
+        let removed = self.remove_from_table(connection, filter, user);
         if let Some(link) = &connection.session.inbox {
             drop(link.propose(Operation::Unsubscribe(link.attachment, vec![filter.to_owned()])));
         }
-        if let Some(granted) = removed {
-            self.subscription_changed(connection, SubscriptionChange::Unsubscribed, filter, granted, user);
-        }
         removed.is_some()
+    }
+
+    fn remove_from_table(&self, connection: &Connection, filter: &str, user: &[(String, String)]) -> Option<Granted> {
+        let granted = self.subscriptions.remove(connection, filter)?;
+        self.subscription_changed(connection, SubscriptionChange::Unsubscribed, filter, granted, user);
+        Some(granted)
     }
 
     fn refuse_subscription(&self, connection: &Connection, requested: &RequestedSubscription) -> Option<ReasonCode> {

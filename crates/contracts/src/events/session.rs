@@ -87,6 +87,43 @@ impl SessionEnded<'_> {
     }
 }
 
+/// The queue of a session has begun to drop messages.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct QueueOverflowed<'a> {
+    /// Whose session it is.
+    pub client_id: &'a ClientId,
+    /// The user; empty for an anonymous client.
+    pub username: &'a str,
+    /// Name of the node that reports it.
+    pub node: &'a str,
+    /// Messages that the session has lost so far.
+    pub dropped: u64,
+    /// Epoch of its last connection.
+    pub epoch: Epoch,
+    /// Wall clock of the node, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+}
+
+impl QueueOverflowed<'_> {
+    /// The topic on which MQTT clients receive it.
+    pub const TOPIC: &'static str = "$events/session_queue_full";
+
+    /// The event as a JSON object.
+    #[must_use]
+    pub fn to_json(&self) -> String {
+        let fields = serde_json::json!({
+            "event": "session.queue_full",
+            "clientid": self.client_id.as_str(),
+            "username": (!self.username.is_empty()).then_some(self.username),
+            "node": self.node,
+            "dropped_messages": self.dropped,
+            "timestamp": self.at_ms,
+            "epoch": self.epoch.0,
+        });
+        fields.to_string()
+    }
+}
+
 impl SubscriptionChange {
     /// The value of the field `event`.
     #[must_use]

@@ -16,6 +16,9 @@ pub trait InboxLog: Send + Sync + 'static {
     /// Whether the cluster has founded them, as far as is known here.
     fn is_founded(&self) -> bool;
 
+    /// Whether the cluster has adopted format 7, so that its steps and queries may be used.
+    fn has_format_7(&self) -> bool;
+
     /// The group of a client.
     fn group_of(&self, client_id: &ClientId) -> InboxGroup;
 
@@ -38,6 +41,12 @@ pub trait InboxLog: Send + Sync + 'static {
 
     /// A linearizable answer, with the entry that it was read at.
     async fn query(&self, group: InboxGroup, query: Query) -> Result<(LogIndex, Answer), InboxError>;
+
+    /// An answer that may be slightly stale, from the replica on this node. `None` without one that keeps up.
+    fn peek(&self, group: InboxGroup, query: &Query) -> Option<Answer>;
+
+    /// Resolves when all operations that this node has proposed so far are applied, or its incarnation is over.
+    async fn flush(&self);
 
     /// Shows the group's state and time, if this node leads it. The look must be short.
     fn look_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime));

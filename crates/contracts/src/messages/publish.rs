@@ -36,7 +36,7 @@ impl NodeDelivery {
         NodeDelivery { plain: true, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
     }
 
-    /// Nobody.
+    /// Nobody. On its own it marks the position of a will: QoS 0 messages that follow must not overtake that will.
     #[must_use]
     pub const fn none() -> Self {
         NodeDelivery { plain: false, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
@@ -106,8 +106,8 @@ pub trait PeerPublisher: Send + Sync + 'static {
     /// Chooses another home for a message of QoS 1 or 2 that nobody has taken; `None` when there is none.
     fn choose_again(&self, unserved: &Unserved) -> Option<Home>;
 
-    /// Whether any home has a connected member of this shared group for messages of QoS 1 and 2.
-    fn has_connected_member(&self, shared: &str) -> bool;
+    /// The homes with members of this shared group for messages of QoS 1 and 2, and whether each has a connected one.
+    fn member_homes(&self, shared: &str) -> Vec<(Home, bool)>;
 
     /// `None` when spreads name all inbox groups that want a message. Otherwise this node has yet to catch up with their
     /// routes in its serving term, and must await this before it spreads at QoS 1 or 2. The wait is bounded; false if it
@@ -137,16 +137,25 @@ pub type Queueing = Either<Ready<PendingAcks>, Pin<Box<dyn Future<Output = Pendi
 pub struct PendingAcks {
     /// Nodes it was to be queued for.
     pub nodes: usize,
-    /// Comes when each of them has taken charge, or is live no more: with the groups that one of them was chosen for and
-    /// did not serve. It is bounded by the lease of a peer that does not answer. Check the own lease after it: who lost it
+    /// Comes when each of them has taken charge, or is live no more.
+    /// It is bounded by the lease of a peer that does not answer. Check the own lease after it: who lost it
     /// meanwhile may have been counted out.
-    pub taken: Pin<Box<dyn Future<Output = Vec<Unserved>> + Send>>,
+    pub taken: Pin<Box<dyn Future<Output = PeerAcks> + Send>>,
+}
+
+/// What the other nodes answered to a message.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct PeerAcks {
+    /// The shared groups that a node was chosen for and did not serve.
+    pub unserved: Vec<Unserved>,
+    /// As in [`PartTaken`], on any of them.
+    pub rejected: bool,
 }
 
 impl PendingAcks {
     /// Nobody else is concerned.
     pub fn none() -> Self {
-        PendingAcks { nodes: 0, taken: Box::pin(ready(Vec::new())) }
+        PendingAcks { nodes: 0, taken: Box::pin(ready(PeerAcks::default())) }
     }
 
     /// It has its place in every queue.
@@ -196,6 +205,8 @@ pub struct PartTaken {
     pub unserved: Vec<Arc<str>>,
     /// A QoS 1 or 2 delivery met a slow consumer: so long the publisher's acknowledgement should wait.
     pub wait: Option<Duration>,
+    /// A queue was full, and the queue policy is `reject`.
+    pub rejected: bool,
 }
 
 /// Upward call: a message that a peer, or a due will, hands to this node's subscribers.

@@ -27,6 +27,14 @@ impl<T> Backlog<T> {
         self.next
     }
 
+    pub(crate) fn skip_to(&mut self, number: u64) {
+        self.next = self.next.max(number);
+    }
+
+    pub(crate) fn first(&self) -> u64 {
+        self.waiting.front().map_or(self.next, |(first, _)| first.number)
+    }
+
     pub(crate) fn push(&mut self, delivery: Delivery, beside: T) {
         self.bytes += u64::from(delivery.bytes);
         self.waiting.push_back((Delivery { number: self.next, ..delivery }, beside));

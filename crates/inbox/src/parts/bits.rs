@@ -61,8 +61,8 @@ impl Bits {
         self.words = words.into();
     }
 
-    pub(crate) fn reader(&self) -> Reader<'_> {
-        Reader { words: &self.words, at: 0 }
+    pub(crate) fn reader(&self, at: usize) -> Reader<'_> {
+        Reader { words: &self.words, at }
     }
 }
 
@@ -73,6 +73,10 @@ pub(crate) struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    pub(crate) fn position(&self) -> usize {
+        self.at
+    }
+
     pub(crate) fn take(&mut self, count: u32) -> u64 {
         let bits = lowest(count, self.peek());
         self.at += count as usize;
@@ -121,7 +125,7 @@ mod tests {
             let numbers: Vec<_> = numbers.into_iter().map(|(bits, count)| lowest(count, bits)).collect();
             let (mut bits, mut width) = (Bits::default(), Width::default());
             numbers.iter().for_each(|number| bits.push_number(&mut width, *number));
-            let (mut reader, mut width) = (bits.reader(), Width::default());
+            let (mut reader, mut width) = (bits.reader(0), Width::default());
             for number in numbers {
                 prop_assert_eq!(reader.take_number(&mut width), number);
             }

@@ -25,7 +25,7 @@ const FLAGS_FOLLOW: u64 = 0;
 pub(crate) struct Dense {
     bits: Bits,
     trail: Trail,
-    /// Once a delivery expires or has labels.
+    /// Once a delivery expires, has labels or is removed.
     rare: Option<Box<Rare>>,
 }
 
@@ -49,6 +49,16 @@ struct Rare {
     labels: LabelList,
     label_numbers: Series,
     expiries: Series,
+    head: Option<Box<Head>>,
+}
+
+/// The state of a reader after the deliveries that were removed from the front.
+#[derive(Clone, Debug, Default)]
+struct Head {
+    position: usize,
+    trail: Trail,
+    label_numbers: Series,
+    expiries: Series,
 }
 
 /// Numbers of which each is the guess for the next.
@@ -60,7 +70,25 @@ struct Series {
 
 impl Dense {
     pub(crate) fn len(&self) -> usize {
-        self.trail.count as usize
+        (self.trail.count - self.head().map_or(0, |head| head.trail.count)) as usize
+    }
+
+    fn head(&self) -> Option<&Head> {
+        self.rare.as_ref()?.head.as_deref()
+    }
+
+    /// Takes constant time on average: the rest is packed again only once more was removed than is left.
+    pub(crate) fn pop_front(&mut self) -> Option<Delivery> {
+        let mut rest = self.iter();
+        let first = rest.next()?;
+        if rest.trail.count > self.trail.count / 2 {
+            *self = rest.collect();
+        } else {
+            let Iter { bits, trail, label_numbers, expiries, .. } = rest;
+            let head = Head { position: bits.position(), trail, label_numbers, expiries };
+            **self.rare.get_or_insert_default().head.get_or_insert_default() = head;
+        }
+        Some(first)
     }
 
     /// No delivery expires or has labels.
@@ -93,8 +121,8 @@ impl Dense {
     }
 
     pub(crate) fn iter(&self) -> Iter<'_> {
-        let (trail, label_numbers, expiries) = Default::default();
-        Iter { dense: self, bits: self.bits.reader(), trail, label_numbers, expiries }
+        let Head { position, trail, label_numbers, expiries } = self.head().cloned().unwrap_or_default();
+        Iter { dense: self, bits: self.bits.reader(position), trail, label_numbers, expiries }
     }
 
     fn labels(&self, number: u64) -> Option<Arc<Labels>> {
@@ -191,6 +219,22 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #[test]
+        fn removing_from_the_front_between_pushes_leaves_the_rest(
+            steps in prop::collection::vec((delivery(), any::<bool>()), 0..60),
+        ) {
+            let (mut dense, mut plain) = (Dense::default(), std::collections::VecDeque::new());
+            for (delivery, removes) in steps {
+                dense.push(&delivery);
+                plain.push_back(delivery);
+                if removes {
+                    prop_assert_eq!(dense.pop_front(), plain.pop_front());
+                }
+                prop_assert_eq!(dense.len(), plain.len());
+                prop_assert!(dense.iter().eq(plain.iter().cloned()));
+            }
+        }
+
         #[test]
         fn any_deliveries_come_out_as_they_went_in(deliveries in prop::collection::vec(delivery(), 0..60)) {
             let dense: Dense = deliveries.iter().cloned().collect();

@@ -104,10 +104,13 @@ impl Inbox {
         (self.queue.len() + messages, self.queue.bytes() + bytes)
     }
 
-    /// How far may have been sent, if the connection never says.
-    pub(crate) fn sent_at_most(&self) -> u64 {
+    /// How far may have been sent, if the connection never says. `by_count`: under the rules of format 7.
+    pub(crate) fn sent_at_most(&self, by_count: bool) -> u64 {
         if self.connection.is_none() || self.set_aside().is_some() {
             return self.sent;
+        }
+        if by_count {
+            return self.sent.max(self.queue.number_at(UNREPORTED_MAX as usize));
         }
         self.sent.max(self.queue.next().min(self.queue.first().saturating_add(UNREPORTED_MAX)))
     }

@@ -6,6 +6,7 @@ pub(crate) mod bits;
 pub(crate) mod clients;
 pub(crate) mod delivery;
 pub(crate) mod dense;
+pub(crate) mod drops;
 pub(crate) mod filter_index;
 pub(crate) mod inbox;
 pub(crate) mod login;

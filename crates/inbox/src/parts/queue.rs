@@ -10,6 +10,8 @@ use super::packed::Packed;
 
 /// An emptied queue keeps room for so many, so that a burst costs an idle session little.
 const KEPT_CAPACITY: usize = 4;
+/// Numbers that differ by a multiple of this have the same packet identifier.
+const PACKET_IDS: u64 = 65_535;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Queue {
@@ -61,6 +63,40 @@ impl Queue {
         let is_plain = matches!(&self.form, Form::Dense(dense) if dense.is_plain());
         let all = (!is_plain).then(|| self.iter_from(0)).into_iter().flatten();
         all.filter(|one| one.expires_at.is_some() || one.labels.is_some())
+    }
+
+    /// The number of the message at this position; [`Self::next`] beyond the last.
+    pub(crate) fn number_at(&self, position: usize) -> u64 {
+        let number = match &self.form {
+            Form::Open(open) => open.get(position).map(|one| one.number),
+            Form::Dense(dense) => dense.iter().nth(position).map(|one| one.number),
+        };
+        number.unwrap_or(self.next)
+    }
+
+    /// Skips numbers whose packet identifier an old unacknowledged message still holds. A long queue repeats identifiers
+    /// anyway, and its reader waits for them.
+    pub(crate) fn skip_held_packet_ids(&mut self) {
+        while self.next >= PACKET_IDS && self.len() < PACKET_IDS / 2 && self.next - self.number_at(0) >= PACKET_IDS {
+            let mut distances =
+                self.iter_from(0).map(|one| self.next - one.number).take_while(|far| *far >= PACKET_IDS);
+            if !distances.any(|distance| distance % PACKET_IDS == 0) {
+                return;
+            }
+            drop(distances);
+            self.next += 1;
+        }
+    }
+
+    /// Removes the oldest message, except QoS 2 messages below `sent`.
+    pub(crate) fn remove_oldest(&mut self, sent: u64) -> Option<Delivery> {
+        if let Form::Dense(dense) = &mut self.form
+            && !dense.iter().next()?.must_stay(sent)
+        {
+            return dense.pop_front().inspect(|oldest| self.bytes -= u64::from(oldest.bytes));
+        }
+        self.open();
+        self.take(|open| open.remove(open.iter().position(|one| !one.must_stay(sent))?))
     }
 
     /// Appends under the next number.

@@ -44,7 +44,7 @@ impl InboxState {
                 self.filters.replace(slot, Some((subscribed, Some(inbox.node))), Some((subscribed, None)));
             }
         }
-        inbox.sent = inbox.sent_at_most();
+        inbox.sent = inbox.sent_at_most(self.stored.policy.is_some());
         inbox.queue.open();
         (inbox.epoch, inbox.node, inbox.expiry_s) = (attach.epoch, owner.node, attach.expiry_s);
         if inbox.login.identity() != attach.identity {
@@ -92,7 +92,8 @@ impl InboxState {
         self.stored.last_batches.retain(|owner, _| owner.node != node || owner.incarnation > up_to);
         let fenced = |slot: &Slot| {
             let inbox = self.stored.inboxes.get(*slot).filter(|inbox| inbox.node == node)?;
-            (inbox.connection.as_ref()?.incarnation <= up_to).then(|| (*slot, inbox.sent_at_most()))
+            (inbox.connection.as_ref()?.incarnation <= up_to)
+                .then(|| (*slot, inbox.sent_at_most(self.stored.policy.is_some())))
         };
         let fenced: Vec<_> = self.attachments.values().filter_map(fenced).collect();
         let ended = fenced.into_iter().filter_map(|(slot, sent)| self.disconnect(slot, sent)).collect();
@@ -137,6 +138,8 @@ impl InboxState {
         self.unwatch(slot);
         self.clients.remove(slot, &self.stored.inboxes);
         let inbox = self.stored.inboxes.remove(slot)?;
+        self.stored.drops.remove(&slot);
+        self.drops_to_report.remove(&slot);
         // Or a late attach of an earlier connection would find nothing that refuses it.
         self.stored.epochs.raise(&inbox.client_id, inbox.epoch);
         if let Some(connection) = &inbox.connection {
@@ -147,7 +150,7 @@ impl InboxState {
             self.filters.replace(slot, Some((subscribed, inbox.away_from())), None);
             self.crossed_out -= subscribed.crossed_out();
         }
-        let sent = inbox.sent_at_most();
+        let sent = inbox.sent_at_most(self.stored.policy.is_some());
         for delivery in inbox.deliveries() {
             self.needed.release(&delivery);
             if delivery.shared().is_some() && !delivery.must_stay(sent) {

@@ -49,8 +49,12 @@ impl InboxState {
 
     /// If the client is away, lists what expires and what is stranded.
     pub(crate) fn watch(&mut self, slot: Slot) {
+        self.watch_no_later_than(slot, None);
+    }
+
+    pub(crate) fn watch_no_later_than(&mut self, slot: Slot, latest: Option<ClusterTime>) {
         let Some(inbox) = self.stored.inboxes.get_mut(slot).filter(|inbox| inbox.connection.is_none()) else { return };
-        inbox.due_at = inbox.ends_at;
+        inbox.due_at = latest.map_or(inbox.ends_at, |latest| latest.min(inbox.ends_at));
         for delivery in inbox.queue.iter_rare().filter(|one| !one.must_stay(inbox.sent)) {
             inbox.due_at = swept_at(&delivery).map_or(inbox.due_at, |at| at.min(inbox.due_at));
             if let Some(filter) = delivery.shared() {
@@ -58,6 +62,18 @@ impl InboxState {
             }
         }
         self.due.insert((inbox.due_at, slot));
+    }
+
+    /// Updates the list of stranded messages after one was removed from an inbox.
+    pub(super) fn forget_stranded(&mut self, slot: Slot, removed: &Delivery) {
+        let (Some(filter), Some(inbox)) = (removed.shared(), self.stored.inboxes.get(slot)) else { return };
+        if let Some(slots) = self.stranded.get_mut(filter).filter(|slots| slots.contains(&slot))
+            && !inbox.queue.iter_rare().any(|one| one.shared() == Some(filter) && !one.must_stay(inbox.sent))
+            && slots.remove(&slot)
+            && slots.is_empty()
+        {
+            self.stranded.remove(filter);
+        }
     }
 
     pub(super) fn unwatch(&mut self, slot: Slot) {

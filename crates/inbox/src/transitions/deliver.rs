@@ -1,6 +1,6 @@
 //! One message enters one inbox, or is dropped there.
 
-use rollcall_types::Message;
+use rollcall_types::{Message, QueuePolicy};
 
 use super::away::swept_at;
 use crate::outcome::Queued;
@@ -11,19 +11,40 @@ use crate::state::InboxState;
 /// A subscriber is told when it has missed messages of these topics.
 const EVENTS_ROOT: &str = "$events/";
 
+/// A message on its way into inboxes.
+#[derive(Clone, Copy)]
+pub(crate) struct Offer<'a> {
+    pub(crate) message: &'a Message,
+    /// As in [`crate::Publish`].
+    pub(crate) id: u64,
+    /// A will or event from a feed, which has no publisher that could be rejected.
+    pub(crate) is_from_feed: bool,
+}
+
+impl Offer<'_> {
+    pub(super) fn is_event(self) -> bool {
+        self.message.topic.starts_with(EVENTS_ROOT)
+    }
+}
+
 impl InboxState {
-    /// Appends the delivery if it fits. `id` is that of the publish.
-    pub(super) fn offer(&mut self, slot: Slot, delivery: Delivery, message: &Message, id: u64, queued: &mut Queued) {
+    /// Appends the delivery if it fits, and applies the queue policy otherwise.
+    pub(super) fn offer(&mut self, slot: Slot, delivery: Delivery, offer: Offer<'_>, queued: &mut Queued) {
         let now = self.stored.time;
         let Some(inbox) = self.stored.inboxes.get(slot).filter(|inbox| !inbox.has_expired(now)) else { return };
-        if self.was_imported(inbox, &delivery, id) {
+        if self.was_imported(inbox, &delivery, offer.id) {
             queued.inboxes += 1;
-        } else if self.has_room(inbox, &delivery) {
-            self.append(slot, delivery, id);
+        } else if self.has_room(inbox, &delivery) || self.may_exceed_limits(offer) {
+            self.append(slot, delivery, offer.id);
             queued.inboxes += 1;
         } else {
-            self.stored.dropped_full += 1;
-            if message.topic.starts_with(EVENTS_ROOT) {
+            if self.stored.policy == Some(QueuePolicy::DropOldest) && self.drop_oldest_for(slot, &delivery) {
+                self.append(slot, delivery, offer.id);
+                queued.inboxes += 1;
+            } else {
+                self.count_drop(slot);
+            }
+            if offer.is_event() {
                 self.note_missed_event(slot);
             }
         }
@@ -57,6 +78,9 @@ impl InboxState {
             if let Some(filter) = delivery.shared() {
                 self.stranded.entry(filter.clone()).or_default().insert(slot);
             }
+        }
+        if self.stored.policy.is_some() {
+            inbox.queue.skip_held_packet_ids();
         }
         inbox.queue.push(delivery);
     }

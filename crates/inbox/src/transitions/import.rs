@@ -62,6 +62,7 @@ impl InboxState {
                 }
             }
         }
+        self.allow_excess_if_over_limit();
         Some(Outcome::Done)
     }
 

@@ -9,7 +9,8 @@ use crate::state::InboxState;
 impl InboxState {
     pub(crate) fn report(&mut self, lines: &[Progress]) -> Outcome {
         let former = lines.iter().filter(|line| self.advance(line).is_none());
-        Outcome::Reported(former.map(|line| line.attachment).collect())
+        let former = former.map(|line| line.attachment).collect();
+        if self.stored.policy.is_some() { Outcome::ReportedByCount(former) } else { Outcome::Reported(former) }
     }
 
     /// Applies one line; `None` for a former attachment.
@@ -32,6 +33,9 @@ impl InboxState {
         }
         if inbox.filled() != before {
             inbox.connection.as_mut()?.moved_at = self.stored.time;
+        }
+        if inbox.queue.len() == 0 {
+            self.end_overflow(slot);
         }
         Some(slot)
     }

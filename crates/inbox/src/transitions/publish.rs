@@ -4,7 +4,8 @@ use std::num::NonZeroU16;
 
 use rollcall_types::{ClientId, Epoch, InboxGroup};
 
-use crate::command::{Direct, Publish, Recipients};
+use super::deliver::Offer;
+use crate::command::{Choice, Direct, Publish, Recipients};
 use crate::outcome::{Outcome, Queued};
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::filter_index::Options;
@@ -22,7 +23,7 @@ impl InboxState {
         {
             return None;
         }
-        Some(Outcome::Queued(self.fan_out(publish, place)))
+        Some(Outcome::Queued(self.fan_out(publish, place, false)))
     }
 
     pub(crate) fn accept(
@@ -39,7 +40,7 @@ impl InboxState {
         }
         let is_new = inbox.accepted.insert(packet_id);
         let Some(publish) = publish.filter(|_| is_new) else { return Some(Outcome::Queued(Queued::default())) };
-        let queued = self.fan_out_or_orphan(publish, place);
+        let queued = self.fan_out_or_orphan(publish, place, false);
         for (group, to) in others {
             let delivery = Delivery::new(&publish.message, place, self.stored.time);
             self.needed.hold(&delivery);
@@ -60,28 +61,44 @@ impl InboxState {
             self.inbox_of(client_id).filter(|(_, inbox)| inbox.epoch >= epoch && !inbox.has_expired(now))?;
         let mut queued = Queued::default();
         if let Some(delivery) = Delivery::direct(direct, place, now) {
-            self.offer(slot, delivery, &direct.message, direct.id, &mut queued);
+            self.offer(
+                slot,
+                delivery,
+                Offer { message: &direct.message, id: direct.id, is_from_feed: false },
+                &mut queued,
+            );
         }
         Some(Outcome::Queued(queued))
     }
 
     /// For a message that its proposer will not offer anywhere else.
-    pub(super) fn fan_out_or_orphan(&mut self, publish: &Publish, place: Place) -> Queued {
+    pub(super) fn fan_out_or_orphan(&mut self, publish: &Publish, place: Place, is_from_feed: bool) -> Queued {
         let message = &publish.message;
-        let mut queued = self.fan_out(publish, place);
+        let mut queued = self.fan_out(publish, place, is_from_feed);
         for filter in std::mem::take(&mut queued.unserved) {
             let published = Delivery::new(message, place, self.stored.time);
-            match published.with(message.qos, message.retain, Labels::of(&[], Some(&filter))) {
-                Some(delivery) if self.group_has_room(&delivery) => self.orphan(delivery),
-                Some(_) => self.stored.dropped_full += 1,
-                None => {}
+            let Some(delivery) = published.with(message.qos, message.retain, Labels::of(&[], Some(&filter))) else {
+                continue;
+            };
+            if publish.to.choice == Choice::Transferred
+                || self.may_park(&filter, &delivery)
+                || self.may_exceed_limits(Offer { message, id: publish.id, is_from_feed })
+            {
+                self.orphan(delivery);
+                continue;
+            }
+            let to = Recipients { plain: false, shared: vec![filter], choice: Choice::Overflow };
+            let overflow = Publish { to, ..publish.clone() };
+            if self.stored.policy.is_none() || !self.fan_out(&overflow, place, is_from_feed).unserved.is_empty() {
+                self.stored.dropped_full += 1;
             }
         }
         queued
     }
 
-    fn fan_out(&mut self, publish: &Publish, place: Place) -> Queued {
+    fn fan_out(&mut self, publish: &Publish, place: Place, is_from_feed: bool) -> Queued {
         let Publish { message, to, id, .. } = publish;
+        let offer = Offer { message, id: *id, is_from_feed };
         let published = Delivery::new(message, place, self.stored.time);
         let delivery_by = |options: Options| {
             published.with(options.qos.min(message.qos), options.retain_as_published && message.retain, options.labels)
@@ -95,7 +112,7 @@ impl InboxState {
                     self.cross_out(slot, &message.topic);
                 }
                 if let Some(delivery) = delivery_by(options) {
-                    self.offer(slot, delivery, message, *id, &mut queued);
+                    self.offer(slot, delivery, offer, &mut queued);
                 }
             }
             matches.shrink_to(MATCHES_KEPT);
@@ -104,7 +121,8 @@ impl InboxState {
         for filter in &to.shared {
             let member = self.choose(filter, to.choice, &published);
             match member.and_then(|(slot, options)| Some((slot, delivery_by(options)?))) {
-                Some((slot, delivery)) => self.offer(slot, delivery, message, *id, &mut queued),
+                Some((slot, delivery)) if to.choice == Choice::Transferred => self.append(slot, delivery, 0),
+                Some((slot, delivery)) => self.offer(slot, delivery, offer, &mut queued),
                 None => queued.unserved.push(filter.clone()),
             }
         }

@@ -38,7 +38,7 @@ impl InboxState {
             let delivery = published.with(subscribed.qos.min(message.qos), true, labels.clone());
             match (delivery, &subscribed.copying.as_ref()?.crossed_out) {
                 (None, _) => {}
-                (Some(_), None) => self.stored.dropped_full += 1,
+                (Some(_), None) => self.count_drop(slot),
                 (Some(_), Some(topics)) if topics.contains(&xxh3_64(message.topic.as_bytes())) => {}
                 (Some(delivery), _) if self.has_room_for_copy(inbox, &delivery) => self.append(slot, delivery, 0),
                 (Some(_), _) => break,

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::command::Choice;
 use crate::parts::delivery::Delivery;
 use crate::parts::filter_index::Options;
-use crate::parts::inbox::Slot;
+use crate::parts::inbox::{Inbox, Slot};
 use crate::state::InboxState;
 
 /// Further orphans are dropped.
@@ -31,30 +31,41 @@ impl InboxState {
     }
 
     pub(super) fn choose(&mut self, filter: &Arc<str>, choice: Choice, delivery: &Delivery) -> Option<(Slot, Options)> {
-        let takes = |(slot, options): &(&Slot, &Options)| {
-            let inbox = self.stored.inboxes.get(**slot).filter(|inbox| !inbox.has_expired(self.stored.time));
-            options.qos != QoS::AtMostOnce && inbox.is_some_and(|inbox| self.has_room(inbox, delivery))
-        };
-        let among = |members: &BTreeMap<Slot, Options>| {
+        let among = |members: &BTreeMap<Slot, Options>, takes: &dyn Fn(&Inbox) -> bool| {
+            let takes = |(slot, options): &(&Slot, &Options)| self.member(**slot, options).is_some_and(takes);
             let chosen = match choice {
-                Choice::InTurn => {
-                    let next = self.stored.turns.get(filter).map_or(0, |last| last.wrapping_add(1));
-                    members.range(next..).chain(members.range(..next)).find(takes)
-                }
                 // Rendezvous hashing: when a member comes or goes, only what it gets or got moves.
                 Choice::ByHash(hash) => members.iter().filter(takes).max_by_key(|(slot, _)| {
                     let inbox = self.stored.inboxes.get(**slot);
                     inbox.map(|inbox| xxh3_64_with_seed(inbox.client_id.as_str().as_bytes(), hash))
                 }),
+                Choice::InTurn | Choice::Transferred | Choice::Overflow => {
+                    let next = self.stored.turns.get(filter).map_or(0, |last| last.wrapping_add(1));
+                    members.range(next..).chain(members.range(..next)).find(takes)
+                }
             };
             chosen.map(|(slot, options)| (*slot, options.clone()))
         };
         let members = self.filters.members(filter)?;
-        let (slot, options) = among(&members.connected).or_else(|| among(&members.away))?;
-        if choice == Choice::InTurn {
+        let any =
+            |takes: &dyn Fn(&Inbox) -> bool| among(&members.connected, takes).or_else(|| among(&members.away, takes));
+        let has_room = |inbox: &Inbox| self.has_room(inbox, delivery);
+        let (slot, options) = match choice {
+            Choice::InTurn | Choice::ByHash(_) => any(&has_room),
+            Choice::Overflow => any(&has_room).or_else(|| any(&|_| true)),
+            Choice::Transferred => among(&members.connected, &|inbox| !self.spare_capacity(inbox).is_empty())
+                .or_else(|| any(&|inbox| !self.capacity(inbox).is_empty())),
+        }?;
+        if !matches!(choice, Choice::ByHash(_)) {
             self.stored.turns.insert(filter.clone(), slot);
         }
         Some((slot, options))
+    }
+
+    /// The inbox of a member that takes messages of QoS 1 and 2.
+    pub(crate) fn member(&self, slot: Slot, options: &Options) -> Option<&Inbox> {
+        let inbox = self.stored.inboxes.get(slot)?;
+        (options.qos != QoS::AtMostOnce && !inbox.has_expired(self.stored.time)).then_some(inbox)
     }
 
     pub(crate) fn reassign(&mut self, filter: &Arc<str>) {
@@ -74,7 +85,9 @@ impl InboxState {
     }
 
     pub(super) fn orphan(&mut self, delivery: Delivery) {
-        if self.stored.orphans.len() < ORPHANS_MAX {
+        if self.stored.policy.is_some() {
+            self.park(delivery);
+        } else if self.stored.orphans.len() < ORPHANS_MAX {
             self.needed.hold(&delivery);
             self.stored.orphans.push(delivery, ());
         } else {

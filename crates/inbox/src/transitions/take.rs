@@ -56,7 +56,7 @@ impl InboxState {
             self.stored.epochs.raise(client_id, *epoch);
         }
         for (publish, place) in take.messages.iter().zip(place.onwards()) {
-            self.fan_out_or_orphan(publish, place);
+            self.fan_out_or_orphan(publish, place, matches!(take.source, Source::Feed { .. }));
         }
         for (client_id, epoch) in &take.over {
             self.stored.epochs.raise(client_id, Epoch(epoch.0.saturating_add(1)));

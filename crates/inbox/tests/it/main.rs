@@ -4,9 +4,11 @@
 mod limits;
 mod messages;
 mod naive;
+mod overflow;
 mod properties;
 mod questions;
 mod sessions;
 mod shared;
 mod stored;
+mod transfers;
 mod world;

@@ -240,6 +240,15 @@ fn anything(world: &mut World, attachment: &mut Attachment, (kind, who, [a, b, c
         }),
         Kind::Wait => world.operate(copy(*attachment, &["s", "t"])),
         Kind::Expire => world.housekeep(Housekeeping::Expire(1)),
+        Kind::Reassign if world.state.policy().is_some() => world.housekeep(match a % 4 {
+            0 => Housekeeping::DropsReported(vec![client(name)]),
+            1 => Housekeeping::Relayed(InboxGroup(3), u64::MAX),
+            _ => {
+                let capacity = Capacity { messages: b.into(), bytes: 200 };
+                let transfer = Transfer { filter: JOBS.into(), to: InboxGroup(3), capacity, from_offline: c > 2 };
+                Housekeeping::Transfer(transfer.into())
+            }
+        }),
         Kind::Reassign => world.housekeep(Housekeeping::Reassign(JOBS.into())),
         Kind::Snapshot => world.housekeep(restore((a / 6).into(), name)),
     };
@@ -261,15 +270,23 @@ proptest! {
     }
 
     #[test]
-    fn replicas_of_a_crowded_group_agree_and_nothing_is_left_behind(events in events()) {
+    fn replicas_of_a_crowded_group_agree_and_nothing_is_left_behind(
+        events in events(),
+        policy in prop::sample::select(vec![QueuePolicy::DropNewest, QueuePolicy::DropOldest, QueuePolicy::Reject]),
+        format_7_from in 0..80_usize,
+    ) {
         let (mut world, mut attachments) = (World::limited(6, 2000, 7000), [Attachment(0); 3]);
-        for event in events {
+        for (count, event) in events.into_iter().enumerate() {
+            if count == format_7_from {
+                world.housekeep(Housekeeping::Policy(policy));
+            }
             anything(&mut world, &mut attachments[event.1], event);
         }
         for name in CLIENTS {
             world.housekeep(Housekeeping::Delete(client(name), Epoch(u64::MAX)));
         }
         world.housekeep(Housekeeping::Adopted(u64::MAX));
+        world.housekeep(Housekeeping::Unpark(JOBS.into(), u64::MAX));
         world.housekeep(Housekeeping::Relayed(InboxGroup(3), u64::MAX));
         prop_assert_eq!(Counts { dropped_full: 0, dropped_expired: 0, ..world.state.counts() }, Counts::default());
         prop_assert_eq!(world.state.answer(&filters("", ""), world.now), Answer::Filters(vec![]));

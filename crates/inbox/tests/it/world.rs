@@ -29,12 +29,23 @@ impl World {
         world
     }
 
+    /// Under the rules of format 7.
+    pub(crate) fn with_policy(mut self, policy: QueuePolicy) -> World {
+        self.housekeep(Housekeeping::Policy(policy));
+        self
+    }
+
+    pub(crate) fn answer(&self, query: Query) -> Answer {
+        self.state.answer(&query, self.now)
+    }
+
     pub(crate) fn index(&self) -> LogIndex {
         LogIndex(self.log.len() as u64)
     }
 
     pub(crate) fn reloaded(&self) -> InboxState {
-        InboxState::from_snapshot(decode(&encode(&self.state.snapshot())), self.index().0)
+        let (snapshot, sections): (Snapshot, _) = decode(&stored_bytes(&self.state));
+        InboxState::from_snapshot(snapshot.with_sections(sections), self.index().0)
     }
 
     pub(crate) fn apply(&mut self, steps: Vec<Step>) -> Vec<StepOutcome> {
@@ -42,14 +53,14 @@ impl World {
         let index = LogIndex(self.index().0 + 1);
         let outcomes = self.state.apply(index, &command);
         assert_eq!(other.apply(index, &command), outcomes);
-        assert!(encode(&other) == encode(&self.state), "the snapshots differ");
+        assert!(stored_bytes(&other) == stored_bytes(&self.state), "the snapshots differ");
         let indexes = |state: &InboxState| {
             let routes = (state.routes("", usize::MAX), state.answer(&filters("", ""), self.now));
             (
                 routes,
                 state.counts(),
                 state.needed_entries(LogIndex(0), usize::MAX),
-                state.stranded(),
+                (state.stranded(), state.shared_backlogs(), state.overflows(usize::MAX)),
                 state.next_expiry(),
             )
         };
@@ -144,6 +155,11 @@ impl World {
     pub(crate) fn inbox(&self, name: &str) -> String {
         self.text(Reader::Client(client(name)))
     }
+}
+
+pub(crate) fn stored_bytes(state: &InboxState) -> Vec<u8> {
+    let snapshot = state.snapshot();
+    encode(&(&snapshot, snapshot.sections()))
 }
 
 pub(crate) fn client(name: &str) -> ClientId {

@@ -37,6 +37,8 @@ pub(crate) struct Engine {
     pub(crate) session: Connection,
     pub(crate) timer: Timer,
     pub(crate) slowed: Option<Box<Slowed>>,
+    /// How often the waiting publish has found a queue full.
+    pub(crate) queue_full_retries: u8,
     /// Since when nothing is read from the client, whatever it sends.
     pub(crate) unread_since: Option<BootTime>,
     pub(crate) first: Option<Box<PendingStep>>,
@@ -88,6 +90,7 @@ impl Engine {
             session: parts.session,
             timer: Timer::default(),
             slowed: None,
+            queue_full_retries: 0,
             unread_since: None,
             first: None,
             holding_back: None,

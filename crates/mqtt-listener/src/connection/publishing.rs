@@ -10,6 +10,10 @@ use tokio::time::sleep;
 
 /// Delay before retrying an uncommitted message of an MQTT 3 client, which has no negative acknowledgement.
 const UNAVAILABLE_RETRY: Duration = Duration::from_secs(1);
+/// The same for a message that a full queue rejects.
+const QUEUE_FULL_RETRY: Duration = Duration::from_millis(100);
+/// After that the client is disconnected. It is not read meanwhile, so its acknowledgements and keep-alive cannot wait for ever.
+const QUEUE_FULL_RETRIES_MAX: u8 = 50;
 
 /// What an MQTT 3 client sent waits, since it is over a rate or a quorum is missing; nothing is read from it meanwhile.
 pub(crate) struct Slowed {
@@ -37,6 +41,7 @@ impl Slowed {
 
 impl Engine {
     pub(crate) fn publish(&mut self, message: &Arc<Message>, receipt: Option<Receipt>) -> Option<Event> {
+        self.queue_full_retries = 0;
         let published = self.broker.publish(self.outbound.connection()?, message, receipt);
         self.published(message, receipt, published)
     }
@@ -71,11 +76,17 @@ impl Engine {
     }
 
     /// What a publish waits for that may be handed on once more: it reached nobody, or it may reach somebody twice.
-    fn until_tried_again(&self, published: &Published, receipt: Receipt) -> Option<Until> {
+    fn until_tried_again(&mut self, published: &Published, receipt: Receipt) -> Option<Until> {
         match published {
             Published::Now(PublishVerdict::OverQuota { retry_after_ms }) => {
                 let connection = self.outbound.connection()?.clone();
                 Some(Box::pin(self.broker.clone().room_to_publish(connection, *retry_after_ms)))
+            }
+            Published::Now(PublishVerdict::QueueFull { may_have_happened: false })
+                if self.queue_full_retries < QUEUE_FULL_RETRIES_MAX =>
+            {
+                self.queue_full_retries += 1;
+                Some(Box::pin(sleep(QUEUE_FULL_RETRY)))
             }
             Published::Now(PublishVerdict::Unavailable { .. }) => Some(Box::pin(sleep(UNAVAILABLE_RETRY))),
             Published::Now(PublishVerdict::Failed) if !receipt.exactly_once => Some(Box::pin(sleep(UNAVAILABLE_RETRY))),

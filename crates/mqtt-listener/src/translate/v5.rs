@@ -25,6 +25,7 @@ pub(crate) fn packet(decoded: Decoded) -> Option<Packet> {
         Decoded::PayloadChunk(..) => return None,
         Decoded::Packet(packet, _) => match packet {
             WirePacket::Connect(connect) => Packet::Connect(Box::new(self::connect(*connect))),
+            WirePacket::PublishAck(ack) if u8::from(ack.reason_code) >= 0x80 => Packet::PubAckRefusing(ack.packet_id),
             WirePacket::PublishAck(ack) => Packet::PubAck(ack.packet_id),
             WirePacket::PublishReceived(ack) => {
                 Packet::PubRec { packet_id: ack.packet_id, refused: u8::from(ack.reason_code) >= 0x80 }

@@ -123,6 +123,7 @@ pub const KEYS: &[Key] = &[
     key("limits.client_filters", U32, "Topic filters of one client."),
     key("limits.client_queue_messages", U32, "Messages queued for one client."),
     key("limits.client_queue_bytes", U32, "Bytes of the messages queued for one client."),
+    key("limits.queue_full", Kind::Choice(&["drop_newest", "drop_oldest", "reject"]), "What happens to a QoS 1 or 2 message for a full queue: the session loses the new message, it loses its oldest one, or the publisher is rejected with 0x97 (MQTT 3: delayed, then disconnected). Use the same value on all nodes."),
     key("limits.client_inflight", U32, "Unacknowledged messages to one client, at most 65535, beside its Receive Maximum. 0: 16 with MQTT 3, with MQTT 5 the Receive Maximum alone."),
     key("limits.client_connects_per_minute", U32, "Connects of one client id."),
     key("limits.client_takeovers_per_minute", U32, "Takeovers of one client id by connections of one node; beyond it the id has to wait, and its connection stays."),

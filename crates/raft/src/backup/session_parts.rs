@@ -8,7 +8,7 @@ use crate::{
 use rollcall_inbox::{
     Answer, Ask, InboxState, Item, Place, Query, Reader, Restore, RestoredDelivery, RestoredSession, SessionView,
 };
-use rollcall_types::{ClusterTime, Message};
+use rollcall_types::{ClientId, ClusterTime, Message};
 use serde::Serialize;
 use std::{collections::VecDeque, sync::Arc};
 
@@ -47,28 +47,18 @@ impl SessionParts {
             after = Some(last.client_id.clone());
             sessions.into_iter().for_each(|session| parts.add(state, session));
         }
+        for backlog in state.shared_backlogs().into_iter().filter(|backlog| backlog.has_parked) {
+            if let Some(member) = first_member(state, &backlog.filter) {
+                parts.add_messages(state, Reader::Parked(backlog.filter), &member);
+            }
+        }
         parts.queued.make_contiguous().sort_by_key(|queued| (queued.round, queued.place));
         parts
     }
 
     fn add(&mut self, state: &InboxState, session: SessionView) {
         let SessionView { client_id, username, identity, epoch, node, expiry_s, subscriptions, .. } = session;
-        let mut ask = Ask { reader: Reader::Client(client_id.clone()), from: 0, messages: PAGE, bytes: u32::MAX };
-        let mut more = true;
-        while more && let Some(page) = state.read(&ask, state.time()) {
-            (ask.from, more) = (page.next, page.more);
-            for Item { message, qos, retain, subscription_ids, shared, expires_in_ms, .. } in page.items {
-                // Without one the client has the message, and only PUBREL is owed.
-                let Some(place) = message else { continue };
-                let to = RestoredDelivery { client_id: client_id.clone(), qos, retain, subscription_ids, shared };
-                let before = self.queued.back().filter(|before| before.to.client_id == client_id);
-                let round = before.map_or(0, |before| before.round + u32::from(place < before.place));
-                let to = before
-                    .filter(|before| *before.to == to)
-                    .map_or_else(|| Arc::new(to), |before| Arc::clone(&before.to));
-                self.queued.push_back(Queued { round, place, expires_in_s: expires_in_ms.map(seconds), to });
-            }
-        }
+        self.add_messages(state, Reader::Client(client_id.clone()), &client_id);
         // A connection counts as lost now.
         let expires_in_ms = session.expires_in_ms.unwrap_or(u64::from(expiry_s) * 1000);
         self.sessions.push_back(RestoredSession {
@@ -81,6 +71,25 @@ impl SessionParts {
             expires_in_ms,
             subscriptions,
         });
+    }
+
+    fn add_messages(&mut self, state: &InboxState, reader: Reader, client_id: &ClientId) {
+        let mut ask = Ask { reader, from: 0, messages: PAGE, bytes: u32::MAX };
+        let mut more = true;
+        while more && let Some(page) = state.read(&ask, state.time()) {
+            (ask.from, more) = (page.next, page.more);
+            for Item { message, qos, retain, subscription_ids, shared, expires_in_ms, .. } in page.items {
+                // Without one the client has the message, and only PUBREL is owed.
+                let Some(place) = message else { continue };
+                let to = RestoredDelivery { client_id: client_id.clone(), qos, retain, subscription_ids, shared };
+                let before = self.queued.back().filter(|before| before.to.client_id == *client_id);
+                let round = before.map_or(0, |before| before.round + u32::from(place < before.place));
+                let to = before
+                    .filter(|before| *before.to == to)
+                    .map_or_else(|| Arc::new(to), |before| Arc::clone(&before.to));
+                self.queued.push_back(Queued { round, place, expires_in_s: expires_in_ms.map(seconds), to });
+            }
+        }
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -132,6 +141,13 @@ impl SessionParts {
         self.number += 1;
         payload::encode_as(INBOX_FORMAT_VERSION, &(self.at, part))
     }
+}
+
+/// A backup has only sessions, so one member gets the parked messages of a shared subscription.
+fn first_member(state: &InboxState, filter: &str) -> Option<ClientId> {
+    let query = Query::Filters { prefix: filter.to_owned(), after: String::new(), most: 1, members: 1 };
+    let Answer::Filters(mut found) = state.answer(&query, state.time()) else { return None };
+    Some(found.pop().filter(|found| found.filter == filter)?.members.pop()?.client_id)
 }
 
 /// Whether a message has been read from the log.

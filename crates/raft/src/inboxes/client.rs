@@ -3,6 +3,7 @@
 use crate::{
     groups::Groups,
     inboxes::{lane::Lane, reads::InboxReads, rounds::Rounds, steps},
+    payload::SECTIONS_FORMAT_VERSION,
     reads::read_point::ReadPoints,
 };
 use arc_swap::ArcSwapOption;
@@ -92,6 +93,10 @@ impl InboxLog for InboxClient {
         self.groups.inboxes_founded()
     }
 
+    fn has_format_7(&self) -> bool {
+        self.groups.writes(SECTIONS_FORMAT_VERSION)
+    }
+
     fn group_of(&self, client_id: &ClientId) -> InboxGroup {
         InboxGroup::of(self.groups.partition_of(client_id))
     }
@@ -130,6 +135,21 @@ impl InboxLog for InboxClient {
 
     async fn query(&self, group: InboxGroup, query: Query) -> Result<(LogIndex, Answer), InboxError> {
         self.reads(group)?.query(query).await.ok_or(InboxError::Unavailable)
+    }
+
+    fn peek(&self, group: InboxGroup, query: &Query) -> Option<Answer> {
+        self.reads(group).ok()?.peek(query)
+    }
+
+    async fn flush(&self) {
+        let lanes = self.serving.load().as_ref().map(|serving| serving.lanes.clone()).unwrap_or_default();
+        let behind_the_rest = |lane: &Arc<Lane>| {
+            let (reply, outcome) = oneshot::channel();
+            lane.push(Operation::Progress(Vec::new()), reply);
+            outcome
+        };
+        let outcomes: Vec<_> = lanes.iter().filter(|lane| !lane.is_empty()).map(behind_the_rest).collect();
+        join_all(outcomes).await;
     }
 
     fn look_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {

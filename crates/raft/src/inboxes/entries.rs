@@ -89,7 +89,8 @@ async fn commit(
 fn entry(now: ClusterTime, limits: Option<InboxLimits>, steps: &[Waiting]) -> Result<Vec<u8>, PayloadError> {
     let limit = limits.map(|limits| Step::Housekeeping(Housekeeping::Limit(limits)));
     let count = usize::from(limit.is_some()) + steps.len();
-    let mut entry = payload::encode_with_tail_as(INBOX_FORMAT_VERSION, &(now, count), limit.as_ref())?;
+    let version = steps.iter().map(|step| step.proposal.version).max().unwrap_or(INBOX_FORMAT_VERSION);
+    let mut entry = payload::encode_with_tail_as(version, &(now, count), limit.as_ref())?;
     entry.reserve_exact(steps.iter().map(|step| step.proposal.encoded.len()).sum());
     steps.iter().for_each(|step| entry.extend_from_slice(&step.proposal.encoded));
     Ok(entry)
@@ -106,7 +107,11 @@ mod tests {
     }
 
     fn sized(bytes: usize, target: u16) -> Waiting {
-        waiting(Proposal { encoded: vec![0; bytes].into(), targets: [InboxGroup(target)].into() })
+        waiting(Proposal {
+            encoded: vec![0; bytes].into(),
+            targets: [InboxGroup(target)].into(),
+            version: INBOX_FORMAT_VERSION,
+        })
     }
 
     fn sizes(steps: &[Waiting]) -> Vec<usize> {

@@ -7,13 +7,20 @@ use crate::{
     groups::{Groups, hosted::HostedInboxes},
     inboxes::{entries, proposer::Waiting, relay},
     metrics::{INBOX_BYTES, INBOX_MESSAGES, INBOX_SESSIONS},
+    payload::SECTIONS_FORMAT_VERSION,
 };
 use futures_util::future::{join_all, join4};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use rollcall_inbox::{Counts, Housekeeping};
 use rollcall_types::InboxGroup;
-use std::sync::Arc;
-use tokio::{sync::mpsc, time::sleep};
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
+
+/// Shortest time between two warnings about one group.
+const HALF_FULL_WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Leads whenever the replica is elected, until the replica is closed or fails. Somebody must own it.
 pub(crate) async fn run(
@@ -60,8 +67,13 @@ async fn lead(
     }
     let counted = hosted.replica().read().state.state.counts();
     let entries = entries::run(hosted, term, groups.config().inbox_limits, queue);
-    join4(entries, relay::run(groups, group, hosted), housekeep(groups, hosted), Report { hosted, counted }.run())
-        .await;
+    join4(
+        entries,
+        relay::run(groups, group, hosted),
+        housekeep(groups, hosted),
+        Report { hosted, counted, warned_at: None }.run(),
+    )
+    .await;
 }
 
 async fn housekeep(groups: &Groups, hosted: &HostedInboxes) {
@@ -76,20 +88,23 @@ async fn housekeep(groups: &Groups, hosted: &HostedInboxes) {
     }
 }
 
-/// The fences of the cluster state and the limits of this node, where the group lacks them.
+/// The fences of the cluster state and the limits and queue policy of this node, where the group lacks them.
 fn missing(groups: &Groups, hosted: &HostedInboxes) -> Vec<Housekeeping> {
     let mut fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
+    let has_policies = groups.cluster().replica.read().state.format_version_in_use() >= SECTIONS_FORMAT_VERSION;
     let state = &hosted.replica().read().state.state;
+    let policy = Some(groups.config().queue_policy).filter(|policy| has_policies && state.policy() != Some(*policy));
     fences.retain(|(node, up_to)| state.fenced_up_to(*node).is_none_or(|fenced| fenced < *up_to));
     let limits = Some(groups.config().inbox_limits).filter(|limits| *limits != state.limits());
     let fences = fences.into_iter().map(|(node, up_to)| Housekeeping::Fence { node, up_to });
-    fences.chain(limits.map(Housekeeping::Limit)).collect()
+    fences.chain(limits.map(Housekeeping::Limit)).chain(policy.map(Housekeeping::Policy)).collect()
 }
 
 /// The group's metrics. Only its leader reports, so that sums over nodes count everything once.
 struct Report<'a> {
     hosted: &'a HostedInboxes,
     counted: Counts,
+    warned_at: Option<Instant>,
 }
 
 impl Report<'_> {
@@ -99,7 +114,22 @@ impl Report<'_> {
         while positions.changed().await.is_ok() {
             self.count_drops();
             self.set_gauges(self.counted);
+            self.warn_if_half_full();
             sleep(HOUSEKEEPING_EVERY).await;
+        }
+    }
+
+    fn warn_if_half_full(&mut self) {
+        let (bytes, limit) = (self.counted.bytes, self.hosted.replica().read().state.state.limits().group_bytes);
+        if bytes > limit / 2 && self.warned_at.is_none_or(|at| at.elapsed() >= HALF_FULL_WARNING_INTERVAL) {
+            self.warned_at = Some(Instant::now());
+            tracing::warn!(
+                group = %self.hosted.handle().id(),
+                bytes,
+                limit,
+                "an inbox group holds over half of its part of limits.inbox_bytes, so it keeps no new sessions and its longest \
+                 queues are full; raise the limit or delete sessions"
+            );
         }
     }
 

@@ -4,6 +4,7 @@ use crate::{
     config::PROPOSE_TRY,
     groups::group::GroupHandle,
     inboxes::bounds::{STEP_BYTES_MAX, STEPS_WAITING_MAX},
+    payload::{INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
 };
 use bytes::Bytes;
 use rollcall_inbox::{Housekeeping, Operation, Step, StepOutcome};
@@ -36,6 +37,8 @@ pub(crate) struct Proposal {
     pub(crate) encoded: Bytes,
     /// The other groups that it has messages for.
     pub(crate) targets: BTreeSet<InboxGroup>,
+    /// The oldest format that can hold it.
+    pub(crate) version: u8,
 }
 
 impl Proposal {
@@ -63,7 +66,8 @@ impl Proposal {
                 }
             }
         }
-        Some(Proposal { encoded, targets })
+        let version = if step.needs_format_7() { SECTIONS_FORMAT_VERSION } else { INBOX_FORMAT_VERSION };
+        Some(Proposal { encoded, targets, version })
     }
 }
 

@@ -95,6 +95,13 @@ impl InboxReads {
         Some((index, answer))
     }
 
+    pub(crate) fn peek(&self, query: &Query) -> Option<Answer> {
+        let hosted = self.groups.answering_inbox_replica(self.group)?;
+        let keeps_up = hosted.handle().behind().is_some_and(|behind| behind <= LAG_ENTRIES_MAX);
+        let now = hosted.replica().now();
+        (keeps_up || hosted.handle().is_leader()).then(|| hosted.replica().read().state.state.answer(query, now))
+    }
+
     /// The replica here, if it keeps up and has applied this entry, or does so in a moment.
     async fn replica_at(&self, index: LogIndex) -> Option<Arc<HostedInboxes>> {
         let hosted = self.groups.answering_inbox_replica(self.group)?;

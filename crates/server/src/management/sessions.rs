@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 /// Sessions asked for at once.
 const PAGE: usize = 1000;
-const HEADER: [&str; 7] = ["client", "state", "account", "subscriptions", "queued", "bytes", "expires"];
+const HEADER: [&str; 8] = ["client", "state", "account", "subscriptions", "queued", "bytes", "expires", "dropped"];
 
 #[derive(Deserialize)]
 struct Page {
@@ -74,5 +74,7 @@ fn row(session: &Value) -> Vec<String> {
     let mut row = vec![text("client_id"), state.to_owned()];
     row.extend(["username", "subscriptions", "queued_messages", "queued_bytes"].map(text));
     row.push(expires);
+    // A node of an earlier release does not count them.
+    row.push(session["dropped_messages"].as_u64().map_or_else(|| "-".to_owned(), |dropped| dropped.to_string()));
     row
 }

@@ -283,9 +283,16 @@ impl Connection {
             Packet::Publish(publish) => self.publish(publish, session),
             Packet::Subscribe(subscribe) => self.subscribe(subscribe),
             Packet::Unsubscribe { packet_id, filters, user } => self.unsubscribe(packet_id, filters, user),
-            Packet::PingReq => send(Outgoing::PingResp),
+            Packet::PingReq => match session.is_some_and(Session::defer_ping) {
+                true => Vec::new(),
+                false => send(Outgoing::PingResp),
+            },
             Packet::Disconnect { reason, session_expiry_s } => self.disconnect(reason, session_expiry_s, session),
-            Packet::PubAck(_) | Packet::PubRec { .. } | Packet::PubRel(_) | Packet::PubComp(_) => match session {
+            Packet::PubAck(_)
+            | Packet::PubAckRefusing(_)
+            | Packet::PubRec { .. }
+            | Packet::PubRel(_)
+            | Packet::PubComp(_) => match session {
                 Some(session) => self.acknowledgement(packet, session),
                 None => Vec::new(),
             },
@@ -295,7 +302,8 @@ impl Connection {
 
     fn acknowledgement(&mut self, packet: Packet, session: &mut Session) -> Vec<Effect> {
         let (acknowledged, unknown) = match packet {
-            Packet::PubAck(packet_id) => (session.puback(packet_id), None),
+            Packet::PubAck(packet_id) => (session.puback(packet_id, false), None),
+            Packet::PubAckRefusing(packet_id) => (session.puback(packet_id, true), None),
             Packet::PubComp(packet_id) => (session.pubcomp(packet_id), None),
             Packet::PubRec { packet_id, refused } => {
                 // An answer lets the client forget the message; a refusal ends its way by itself.

@@ -91,8 +91,13 @@ impl Connection {
             PublishVerdict::NoReceiver | PublishVerdict::RetainedLimit if !speaks_5 => ReasonCode::Success,
             PublishVerdict::NoReceiver => ReasonCode::NoMatchingSubscribers,
             PublishVerdict::RetainedLimit => ReasonCode::QuotaExceeded,
+            PublishVerdict::QueueFull { .. } if speaks_5 => ReasonCode::QuotaExceeded,
             PublishVerdict::Failed | PublishVerdict::Unavailable { .. } if speaks_5 => ReasonCode::UnspecifiedError,
             // Without an acknowledgement an MQTT 3 client sends again, on its next connection, and is answered anew.
+            PublishVerdict::QueueFull { .. } => {
+                session.inbound.settle(receipt.packet_id, false);
+                return self.end(Cause::Ordered(Order::QuotaExceeded));
+            }
             PublishVerdict::Failed | PublishVerdict::Unavailable { .. } => {
                 session.inbound.settle(receipt.packet_id, false);
                 return self.end(Cause::Ordered(Order::NodeLost));

@@ -8,13 +8,15 @@ use std::num::NonZeroU16;
 
 use rollcall_types::QoS;
 
-use crate::state::window::{Acknowledged, WINDOW_MAX, packet_id};
+use crate::state::window::{Acknowledged, IDENTIFIERS, WINDOW_MAX, packet_id};
 use crate::{Outgoing, ReasonCode};
 
 /// So many finished messages are reported at once, so that the inbox has room again.
 const REPORTED_AFTER: usize = 1024;
 /// An emptied list of more room than this is given back.
 const KEPT_CAPACITY: usize = 16;
+/// Messages whose numbers are closer cannot have the same packet identifier, even if one of them borrowed its identifier.
+const DISTINCT_IDS_SPAN: u64 = IDENTIFIERS - 2 * WINDOW_MAX as u64;
 
 /// An inbox as a new connection finds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +25,7 @@ pub struct InboxStart {
     pub first: u64,
     /// Lower numbers may have been sent.
     pub sent: u64,
-    /// So many numbers may be sent beyond the last committed report.
+    /// So many messages may be sent that the inbox holds as unfinished.
     pub unreported_max: u64,
     /// Identifiers of the client's own QoS 2 messages that await PUBREL.
     pub accepted: Vec<NonZeroU16>,
@@ -59,7 +61,7 @@ pub enum ReportDue {
 pub struct InboxCursor {
     /// Read and not sent. Those that are no PUBREL have their messages in the session's queue, in the same order.
     unsent: VecDeque<Unsent>,
-    under_way: VecDeque<(u64, Awaits)>,
+    under_way: VecDeque<InFlight>,
     next_read: u64,
     sent_earlier: u64,
     sent: u64,
@@ -69,6 +71,31 @@ pub struct InboxCursor {
     due: ReportDue,
     /// Their PUBCOMP waits for a commit.
     releasing: BTreeSet<NonZeroU16>,
+    /// What waits for the next report, and for the one in flight. There is at most one in flight.
+    unreported: Uncommitted,
+    reported: Uncommitted,
+    /// The inbox applies `unreported_max` to the count of messages, not to the distance of their numbers.
+    is_bounded_by_count: bool,
+    /// A report was taken. Only its outcome tells how the inbox bounds.
+    has_reported: bool,
+}
+
+/// Finished messages that the inbox still holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Uncommitted {
+    finished: u64,
+    /// The client refused one. It must not come again (MQTT-4.4.0-2), so PINGRESP waits for the commit.
+    has_refusal: bool,
+    pings: u16,
+    /// One was so old that its packet identifier may be needed again.
+    frees_packet_id: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct InFlight {
+    number: u64,
+    id: NonZeroU16,
+    awaits: Awaits,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,13 +154,13 @@ impl InboxCursor {
     }
 
     fn below(&self) -> u64 {
-        self.under_way.front().map_or_else(|| self.first_unsent(), |(number, _)| *number)
+        self.under_way.front().map_or_else(|| self.first_unsent(), |first| first.number)
     }
 
     /// A PUBREL that an earlier connection left, if that comes next.
     pub(crate) fn next_pubrel(&mut self) -> Option<Outgoing> {
         let Unsent { number, .. } = self.unsent.pop_front_if(|unsent| unsent.is_pubrel)?;
-        self.under_way.push_back((number, Awaits::PubComp));
+        self.under_way.push_back(InFlight { number, id: packet_id(number), awaits: Awaits::PubComp });
         Some(Outgoing::PubRel(packet_id(number), ReasonCode::Success))
     }
 
@@ -147,21 +174,37 @@ impl InboxCursor {
         self.under_way.len() < most.min(WINDOW_MAX)
     }
 
-    /// The next message is too far beyond the last committed report. Asks for one where that helps.
+    /// Whether the next message must wait for a report to be committed. Asks for one where that helps.
     pub(crate) fn awaits_report(&mut self) -> bool {
-        let awaits = self.first_unsent() >= self.committed_below.saturating_add(self.unreported_max);
-        if awaits && self.below() > self.committed_below {
+        let outstanding = match self.is_bounded_by_count {
+            true => self.under_way.len() as u64 + self.unreported.finished + self.reported.finished,
+            false => self.first_unsent().saturating_sub(self.committed_below),
+        };
+        let awaits =
+            outstanding >= self.unreported_max || self.unreported.frees_packet_id || self.reported.frees_packet_id;
+        if awaits && (!self.has_reported || self.unreported.finished > 0 || self.below() > self.committed_below) {
             self.due = ReportDue::Now;
         }
         awaits
     }
 
-    /// The next message goes out: its packet identifier.
-    pub(crate) fn send(&mut self, qos: QoS) -> Option<NonZeroU16> {
-        let number = self.pop_unsent()?;
+    /// The packet identifier of the next message. If an old message still holds it, a QoS 1 message borrows a free one. A QoS 2
+    /// message waits, because its identifier must be the same on every connection.
+    pub(crate) fn next_packet_id(&self, qos: QoS) -> Option<NonZeroU16> {
+        let number = self.first_unsent();
+        if number - self.below() < DISTINCT_IDS_SPAN {
+            return Some(packet_id(number));
+        }
+        let candidates = if qos == QoS::ExactlyOnce { 1 } else { WINDOW_MAX + 1 };
+        (0..=number).rev().take(candidates).map(packet_id).find(|id| self.find(*id).is_none())
+    }
+
+    /// The next message goes out with this identifier.
+    pub(crate) fn send(&mut self, id: NonZeroU16, qos: QoS) {
+        let Some(number) = self.pop_unsent() else { return };
         self.sent = number + 1;
-        self.under_way.push_back((number, if qos == QoS::ExactlyOnce { Awaits::PubRec } else { Awaits::PubAck }));
-        Some(packet_id(number))
+        let awaits = if qos == QoS::ExactlyOnce { Awaits::PubRec } else { Awaits::PubAck };
+        self.under_way.push_back(InFlight { number, id, awaits });
     }
 
     /// The next message is not sent.
@@ -180,12 +223,13 @@ impl InboxCursor {
     }
 
     fn find(&self, id: NonZeroU16) -> Option<(usize, Awaits)> {
-        let place = self.under_way.iter().position(|(number, _)| packet_id(*number) == id)?;
-        Some((place, self.under_way[place].1))
+        let place = self.under_way.iter().position(|one| one.id == id)?;
+        Some((place, self.under_way[place].awaits))
     }
 
     fn finish(&mut self, place: usize) -> Acknowledged {
-        if let Some((number, _)) = self.under_way.remove(place) {
+        if let Some(InFlight { number, .. }) = self.under_way.remove(place) {
+            self.unreported.frees_packet_id |= self.first_unsent() - number >= DISTINCT_IDS_SPAN - self.unreported_max;
             self.finished(number);
         }
         if self.under_way.is_empty() {
@@ -196,12 +240,27 @@ impl InboxCursor {
 
     fn finished(&mut self, number: u64) {
         self.report.finished.push(number);
+        self.unreported.finished += 1;
         let is_much = self.report.finished.len() >= REPORTED_AFTER;
         self.due = self.due.max(if is_much { ReportDue::Now } else { ReportDue::Soon });
     }
 
-    pub(crate) fn puback(&mut self, id: NonZeroU16) -> Acknowledged {
-        self.last_packet(id, Awaits::PubAck)
+    pub(crate) fn puback(&mut self, id: NonZeroU16, refused: bool) -> Acknowledged {
+        match self.find(id) {
+            Some((place, Awaits::PubAck)) if refused => self.refuse(place),
+            _ => self.last_packet(id, Awaits::PubAck),
+        }
+    }
+
+    fn refuse(&mut self, place: usize) -> Acknowledged {
+        (self.unreported.has_refusal, self.due) = (true, ReportDue::Now);
+        self.finish(place)
+    }
+
+    /// Returns true if the PINGRESP follows the commit of a refusal.
+    pub(crate) fn defer_ping(&mut self) -> bool {
+        let waits_for = [&mut self.unreported, &mut self.reported].into_iter().find(|one| one.has_refusal);
+        waits_for.map(|one| one.pings = one.pings.saturating_add(1)).is_some()
     }
 
     pub(crate) fn pubcomp(&mut self, id: NonZeroU16) -> Acknowledged {
@@ -222,10 +281,10 @@ impl InboxCursor {
             None if self.repeats() => Acknowledged::Done(None),
             None => Acknowledged::Unknown,
             Some((_, Awaits::PubAck)) => Acknowledged::Misplaced,
-            Some((place, _)) if refused => self.finish(place),
+            Some((place, _)) if refused => self.refuse(place),
             Some((place, Awaits::PubRec)) => {
-                self.under_way[place].1 = Awaits::Commit;
-                self.report.received.push(self.under_way[place].0);
+                self.under_way[place].awaits = Awaits::Commit;
+                self.report.received.push(self.under_way[place].number);
                 self.due = ReportDue::Now;
                 Acknowledged::Done(None)
             }
@@ -258,16 +317,21 @@ impl InboxCursor {
     pub(crate) fn take_report(&mut self) -> Report {
         let below = self.below();
         self.due = ReportDue::Never;
+        (self.reported, self.has_reported) = (std::mem::take(&mut self.unreported), true);
         self.report.finished.retain(|number| *number >= below);
         Report { below, ..std::mem::take(&mut self.report) }
+    }
+
+    pub(crate) fn bound_by_count(&mut self) {
+        self.is_bounded_by_count = true;
     }
 
     /// A report is committed: adds the packets that waited for it.
     pub(crate) fn committed(&mut self, report: &Report, packets: &mut VecDeque<Outgoing>) {
         self.committed_below = self.committed_below.max(report.below);
         for number in &report.received {
-            if let Ok(place) = self.under_way.binary_search_by_key(number, |(number, _)| *number) {
-                self.under_way[place].1 = Awaits::PubComp;
+            if let Ok(place) = self.under_way.binary_search_by_key(number, |one| one.number) {
+                self.under_way[place].awaits = Awaits::PubComp;
                 packets.push_back(Outgoing::PubRel(packet_id(*number), ReasonCode::Success));
             }
         }
@@ -275,5 +339,6 @@ impl InboxCursor {
             self.releasing.remove(id);
             packets.push_back(Outgoing::PubComp(*id, ReasonCode::Success));
         }
+        packets.extend((0..std::mem::take(&mut self.reported).pings).map(|_| Outgoing::PingResp));
     }
 }

@@ -1,5 +1,6 @@
 //! What of a client may outlive its connection. Start at `session.rs`.
 
+mod barriers;
 pub(crate) mod delivery;
 pub(crate) mod inbound;
 pub(crate) mod inbox;

@@ -2,8 +2,7 @@
 //!
 //! What happens when the queue is full: QoS 0 goes first. A QoS 0 message that comes is dropped; one of QoS 1 or 2
 //! takes the place of the oldest QoS 0 messages that wait, and is refused when none is left. Messages of QoS 1 and 2
-//! that were taken in are never dropped for newer ones, so what a client finds after a long absence is the beginning of
-//! what it missed, without holes.
+//! that were taken in are dropped for newer ones only by [`Queue::drop_oldest_for`].
 
 use crate::Delivery;
 use rollcall_types::{BootTime, QoS};
@@ -70,6 +69,17 @@ impl Queue {
         }
         self.waiting.push_back(delivery);
         if dropped == 0 { Offered::Queued } else { Offered::QueuedInsteadOf(dropped) }
+    }
+
+    /// Makes space for a message, and returns how many it dropped.
+    pub(crate) fn drop_oldest_for(&mut self, delivery: &Delivery, limits: QueueLimits) -> usize {
+        let mut dropped = 0;
+        while !self.has_room(delivery.bytes(), limits)
+            && (self.drop_oldest_of_qos_0() || delivery.qos != QoS::AtMostOnce && self.pop().is_some())
+        {
+            dropped += 1;
+        }
+        dropped
     }
 
     /// A queue with nothing in it takes a message of any size, so that no limit makes a message undeliverable.

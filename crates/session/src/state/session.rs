@@ -8,6 +8,7 @@ use crate::{
     Delivery, Offered, Outgoing, OutgoingPublish, QueueLimits, ReasonCode,
     connection::alias::OutgoingAliases,
     state::{
+        barriers::Barriers,
         inbound::{Arrival, Arriving, Inbound},
         queue::{Filled, Queue},
         window::{Acknowledged, Stage, Window},
@@ -19,6 +20,9 @@ use std::{collections::VecDeque, num::NonZeroU16, sync::Arc};
 /// Session expiry of MQTT 5 that means "never" (3.1.2.11.2); the limit of the listener cuts it.
 pub const EXPIRY_NEVER_S: u32 = u32::MAX;
 
+/// For messages that were counted against the limits elsewhere.
+const UNLIMITED: QueueLimits = QueueLimits { messages: usize::MAX, bytes: usize::MAX };
+
 /// The state of a session.
 #[derive(Clone, Debug, Default)]
 pub struct Session {
@@ -28,6 +32,8 @@ pub struct Session {
     pub(crate) inbound: Inbound,
     /// In place of the window, where a replicated inbox has the messages of QoS 1 and 2.
     inbox: Option<Box<InboxCursor>>,
+    /// Only with an inbox, and once a barrier was placed.
+    barriers: Option<Box<Barriers>>,
     link: Option<Box<Link>>,
     expired: usize,
     /// The window was full when a message waited, and none was sent since.
@@ -71,14 +77,50 @@ impl Session {
 
     /// Takes what the inbox has below `next`, by number; `None` stands for a PUBREL. The reader bounds how much that is.
     pub fn take_from_inbox(&mut self, items: Vec<(u64, Option<Delivery>)>, next: u64) {
-        let Some(inbox) = &mut self.inbox else { return };
         for (number, delivery) in items {
+            self.release_held(number);
+            let Some(inbox) = &mut self.inbox else { return };
             inbox.read(number, delivery.is_none());
             if let Some(delivery) = delivery {
-                self.queue.offer(delivery, QueueLimits { messages: usize::MAX, bytes: usize::MAX });
+                self.queue.offer(delivery, UNLIMITED);
             }
         }
-        inbox.read_until(next);
+        if let Some(inbox) = &mut self.inbox {
+            inbox.read_until(next);
+        }
+        self.release_held(next);
+    }
+
+    /// QoS 0 messages from now on wait behind what the inbox holds now. [`Self::resolve_barriers`] must follow.
+    pub fn place_barrier(&mut self) {
+        self.barriers.get_or_insert_default().place();
+    }
+
+    /// How many barriers were placed so far.
+    #[must_use]
+    pub fn barriers_placed(&self) -> u64 {
+        self.barriers.as_ref().map_or(0, |barriers| barriers.placed())
+    }
+
+    /// After the first `placed` barriers, the inbox was seen to end at this number.
+    pub fn resolve_barriers(&mut self, placed: u64, end: u64) {
+        if let (Some(barriers), Some(inbox)) = (&mut self.barriers, &self.inbox) {
+            barriers.resolve(placed, end);
+            self.release_held(inbox.next_read());
+        }
+    }
+
+    fn release_held(&mut self, read: u64) {
+        while let Some(delivery) = self.barriers.as_mut().and_then(|barriers| barriers.release(read)) {
+            self.queue.offer(delivery, UNLIMITED);
+        }
+    }
+
+    /// The inbox bounds unreported messages by their count, so one that stays unacknowledged does not stop the others.
+    pub fn bound_unreported_by_count(&mut self) {
+        if let Some(inbox) = &mut self.inbox {
+            inbox.bound_by_count();
+        }
     }
 
     /// What its inbox has not heard yet.
@@ -189,10 +231,21 @@ impl Session {
         if !is_kept {
             return Offered::NotKept;
         }
+        if let Some(barriers) = self.barriers.as_mut().filter(|barriers| !barriers.is_empty()) {
+            return barriers.hold(delivery, limits);
+        }
         if self.queue.len() >= limits.messages && self.inbox.is_none() {
             self.expired += self.queue.forget_expired(now);
         }
         self.queue.offer(delivery, limits)
+    }
+
+    /// Drops the oldest waiting messages until this one fits, and returns how many. QoS 0 messages go first, and a QoS 0
+    /// message displaces no others.
+    pub fn drop_oldest_for(&mut self, delivery: &Delivery, limits: QueueLimits) -> usize {
+        let is_held = self.barriers.as_ref().is_some_and(|barriers| !barriers.is_empty());
+        let is_kept = if delivery.qos == QoS::AtMostOnce { self.link.is_some() } else { self.inbox.is_none() };
+        if is_kept && !is_held { self.queue.drop_oldest_for(delivery, limits) } else { 0 }
     }
 
     /// The next packet for the client, if its link can take one: first what an earlier link left, then what waits.
@@ -254,9 +307,12 @@ impl Session {
             if is_numbered && inbox.awaits_report() {
                 return None;
             }
+            let packet_id = if is_numbered { Some(inbox.next_packet_id(next.qos)?) } else { None };
             self.is_stalled = false;
             let delivery = self.queue.pop()?;
-            let packet_id = if is_numbered { inbox.send(delivery.qos) } else { None };
+            if let Some(id) = packet_id {
+                inbox.send(id, delivery.qos);
+            }
             let mut outgoing = Outgoing::Publish(OutgoingPublish::new(delivery, packet_id, dup, now));
             link.name_topic(&mut outgoing);
             return Some(outgoing);
@@ -330,9 +386,14 @@ impl Session {
         self.inbound.arrive(packet_id, publish, most)
     }
 
-    pub(crate) fn puback(&mut self, packet_id: NonZeroU16) -> Acknowledged {
+    /// Returns true if the PINGRESP follows a commit.
+    pub(crate) fn defer_ping(&mut self) -> bool {
+        self.inbox.as_mut().is_some_and(|inbox| inbox.defer_ping())
+    }
+
+    pub(crate) fn puback(&mut self, packet_id: NonZeroU16, refused: bool) -> Acknowledged {
         match &mut self.inbox {
-            Some(inbox) => inbox.puback(packet_id),
+            Some(inbox) => inbox.puback(packet_id, refused),
             None => self.window.puback(packet_id),
         }
     }

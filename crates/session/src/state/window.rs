@@ -9,7 +9,7 @@ use rollcall_types::{BootTime, QoS};
 use std::{collections::VecDeque, num::NonZeroU16};
 
 /// Packet identifiers there are.
-const IDENTIFIERS: u64 = 65_535;
+pub(crate) const IDENTIFIERS: u64 = 65_535;
 
 /// Most messages under way to one client, whatever its Receive Maximum.
 pub(crate) const WINDOW_MAX: usize = 1024;

@@ -2,7 +2,7 @@
 
 use crate::steps::{Machine, at, connect, delivery, fresh, id, open, packet, publish, terms};
 use rollcall_session::{
-    Connect, Delivery, Effect, Event, InboxStart, Limits, Outgoing, Packet, Report, ReportDue, Session,
+    Connect, Delivery, Effect, Event, InboxStart, Limits, Outgoing, Packet, QueueLimits, Report, ReportDue, Session,
 };
 use rollcall_types::{Protocol, QoS};
 
@@ -22,9 +22,11 @@ fn item(number: u64, qos: QoS) -> (u64, Option<Delivery>) {
 
 fn sent(machine: &mut Machine) -> Vec<String> {
     let name = |outgoing| match outgoing {
+        Outgoing::Publish(one) if one.packet_id.is_none() => one.delivery.message.topic.clone(),
         Outgoing::Publish(one) => format!("{}{}", one.packet_id.unwrap(), if one.dup { " again" } else { "" }),
         Outgoing::PubRel(id, _) => format!("PUBREL {id}"),
         Outgoing::PubComp(id, _) => format!("PUBCOMP {id}"),
+        Outgoing::PingResp => "PINGRESP".to_owned(),
         other => panic!("{other:?}"),
     };
     std::iter::from_fn(|| machine.session.next_outgoing(at(5))).map(name).collect()
@@ -112,4 +114,53 @@ fn connack_says_when_a_session_gets_no_inbox() {
     machine.connection.session_is_not_kept();
     let effects = machine.handle(Event::Admitted { session_present: false }, at(1));
     assert!(matches!(&effects[..], [Effect::Send(Outgoing::ConnAck(connack))] if connack.session_expiry_s == Some(0)));
+}
+
+#[test]
+fn one_unacknowledged_message_does_not_stop_the_others() {
+    let mut machine = attached(0, 0, (0..8).map(|number| item(number, QoS::AtLeastOnce)).collect());
+    machine.session.bound_unreported_by_count();
+    assert_eq!(sent(&mut machine), ["1", "2", "3", "4"]);
+    for acknowledged in 2..=4 {
+        packet(&mut machine, Packet::PubAck(id(acknowledged)));
+    }
+    commit(&mut machine);
+    assert_eq!(sent(&mut machine), ["5", "6", "7"]);
+}
+
+#[test]
+fn an_identifier_that_an_old_message_holds_is_replaced_at_qos_1_and_awaited_at_qos_2() {
+    for (qos, at_once, after_the_old_one) in [(QoS::AtLeastOnce, "1 65535", ""), (QoS::ExactlyOnce, "1", "1")] {
+        let mut machine = attached(0, 0, vec![item(0, QoS::AtLeastOnce), item(65_535, qos)]);
+        machine.session.bound_unreported_by_count();
+        assert_eq!(sent(&mut machine).join(" "), at_once);
+        packet(&mut machine, Packet::PubAck(id(1)));
+        assert!(sent(&mut machine).is_empty(), "the identifier is free only after a commit");
+        let report = machine.session.take_report().unwrap();
+        machine.session.report_committed(&report);
+        assert_eq!(sent(&mut machine).join(" "), after_the_old_one);
+    }
+}
+
+#[test]
+fn pingresp_waits_until_a_refusal_is_committed() {
+    let mut machine = attached(0, 0, vec![item(0, QoS::AtLeastOnce)]);
+    assert_eq!(sent(&mut machine), ["1"]);
+    packet(&mut machine, Packet::PubAckRefusing(id(1)));
+    assert_eq!(packet(&mut machine, Packet::PingReq), []);
+    assert_eq!(commit(&mut machine).below, 1);
+    assert_eq!(sent(&mut machine), ["PINGRESP"]);
+    assert_eq!(packet(&mut machine, Packet::PingReq), [Effect::Send(Outgoing::PingResp)]);
+}
+
+#[test]
+fn a_qos_0_message_behind_a_barrier_comes_at_the_position_of_the_barrier() {
+    let mut machine = attached(0, 0, Vec::new());
+    machine.session.place_barrier();
+    machine.session.offer(delivery("online", QoS::AtMostOnce), QueueLimits { messages: 9, bytes: 999 }, at(1));
+    assert!(sent(&mut machine).is_empty());
+    machine.session.resolve_barriers(machine.session.barriers_placed(), 1);
+    assert!(sent(&mut machine).is_empty());
+    machine.session.take_from_inbox(vec![item(0, QoS::AtLeastOnce), item(1, QoS::AtLeastOnce)], 2);
+    assert_eq!(sent(&mut machine), ["1", "online", "2"]);
 }

@@ -6,7 +6,9 @@ pub(crate) mod tls;
 mod websocket;
 
 pub use connection::{Arrival, Connack, Connection, Refused};
-pub use rollcall_client::mqtt::{Connect, Delivered, Packet, Publish, Version, kind, packet, properties, subscribe};
+pub use rollcall_client::mqtt::{
+    Connect, Delivered, Packet, Publish, Version, kind, packet, properties, subscribe, unsubscribe,
+};
 pub use tls::Identity;
 pub use websocket::WebSocket;
 

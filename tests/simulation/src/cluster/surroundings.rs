@@ -85,8 +85,8 @@ impl PeerPublisher for Surroundings {
     fn choose_again(&self, _: &Unserved) -> Option<Home> {
         None
     }
-    fn has_connected_member(&self, _: &str) -> bool {
-        false
+    fn member_homes(&self, _: &str) -> Vec<(Home, bool)> {
+        Vec::new()
     }
     fn inbox_routes_pending(&self) -> Option<Announced> {
         None

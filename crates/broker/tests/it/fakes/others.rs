@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use rollcall_contracts::{
-    Announced, CallError, FanOut, KeepAliveError, NodeDelivery, OwnerLinks, PeerPublisher, PendingAcks, Queueing,
-    RouteBoard, Unserved,
+    Announced, CallError, FanOut, KeepAliveError, NodeDelivery, OwnerLinks, PeerAcks, PeerPublisher, PendingAcks,
+    Queueing, RouteBoard, Unserved,
 };
 use rollcall_types::{ClientId, Epoch, Home, InboxGroup, LogIndex, Message, NodeId, NodeName, QoS};
 use std::{
@@ -39,8 +39,8 @@ impl PeerPublisher for FakePeers {
         self.homes.lock().unwrap().iter().map(|(home, _)| *home).find(|home| !unserved.tried.contains(home))
     }
 
-    fn has_connected_member(&self, _: &str) -> bool {
-        self.homes.lock().unwrap().iter().any(|(_, takes)| *takes)
+    fn member_homes(&self, _: &str) -> Vec<(Home, bool)> {
+        self.homes.lock().unwrap().clone()
     }
 
     fn inbox_routes_pending(&self) -> Option<Announced> {
@@ -72,7 +72,7 @@ impl PeerPublisher for FakePeers {
             if let Some(answer) = answer {
                 drop(answer.await);
             }
-            unserved
+            PeerAcks { unserved, rejected: false }
         });
         PendingAcks { nodes, taken }.queued()
     }

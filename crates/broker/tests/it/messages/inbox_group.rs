@@ -65,6 +65,18 @@ impl InboxLog for FakeInboxes {
         true
     }
 
+    fn has_format_7(&self) -> bool {
+        self.log.lock().unwrap().state.policy().is_some()
+    }
+
+    fn peek(&self, _: InboxGroup, query: &Query) -> Option<Answer> {
+        Some(self.log.lock().unwrap().state.answer(query, NOW))
+    }
+
+    async fn flush(&self) {
+        self.held.subscribe().wait_for(|held| !held).await.unwrap();
+    }
+
     fn group_of(&self, _: &ClientId) -> InboxGroup {
         InboxGroup(0)
     }

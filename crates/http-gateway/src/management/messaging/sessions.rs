@@ -38,6 +38,8 @@ struct Session {
     /// QoS 1 and 2 messages that the client has not acknowledged.
     queued_messages: u32,
     queued_bytes: u64,
+    /// Messages that the session has lost because its queue was full.
+    dropped_messages: u64,
     /// Seconds that it outlives a connection; 4294967295 for ever.
     #[schema(value_type = u64)]
     expiry_s: u32,
@@ -54,6 +56,7 @@ impl From<PersistentSession> for Session {
             subscriptions: session.subscriptions,
             queued_messages: session.queued_messages,
             queued_bytes: session.queued_bytes,
+            dropped_messages: session.dropped_messages,
             expiry_s: session.expiry_s,
             expires_in_ms: session.expires_in_ms.filter(|_| session.expiry_s != u32::MAX),
         }

@@ -63,6 +63,7 @@ impl ClientControl for Fake {
             username: "ada".into(),
             subscriptions: 2,
             queued_messages: 3,
+            dropped_messages: 7,
             queued_bytes: 40,
             expiry_s: 60,
             expires_in_ms: Some(500),

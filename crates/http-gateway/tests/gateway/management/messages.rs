@@ -181,7 +181,7 @@ fn sessions_are_listed_shown_and_deleted() {
     let (running, mut connection) = running_as(Role::Operator);
     let session = json!({
         "client_id": "away", "username": "ada", "connected": false, "subscriptions": 2,
-        "queued_messages": 3, "queued_bytes": 40, "expiry_s": 60, "expires_in_ms": 500,
+        "queued_messages": 3, "queued_bytes": 40, "dropped_messages": 7, "expiry_s": 60, "expires_in_ms": 500,
     });
     assert_eq!(parsed(&connection.ask("GET", "/api/v1/sessions/away", GOOD).body), session);
     let page = parsed(&connection.ask("GET", "/api/v1/sessions?after=a%2Fb&limit=1", GOOD).body);

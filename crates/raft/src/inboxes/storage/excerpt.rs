@@ -1,6 +1,6 @@
 //! The needed messages of one log entry: as they are cached, and as they are stored in place of the entry.
 
-use crate::payload::{self, INBOX_FORMAT_VERSION, PayloadError};
+use crate::payload::{self, INBOX_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION};
 use bytes::Bytes;
 use rollcall_inbox::Command;
 use rollcall_storage::{EntryPayload, Kept};
@@ -32,7 +32,7 @@ impl Excerpt {
             }
             Kept::Entry(entry) => match &entry.payload {
                 EntryPayload::Normal(bytes) => {
-                    Ok(Excerpt::of(&payload::decode_up_to(INBOX_FORMAT_VERSION, bytes.as_ref())?, ordinals))
+                    Ok(Excerpt::of(&payload::decode_up_to(SECTIONS_FORMAT_VERSION, bytes.as_ref())?, ordinals))
                 }
                 EntryPayload::Blank | EntryPayload::Membership(_) => Err(PayloadError::Empty),
             },

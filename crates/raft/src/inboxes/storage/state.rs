@@ -3,7 +3,7 @@
 use crate::{
     config::INBOX_LIMITS_AT_FIRST,
     inboxes::storage::{cache::Cache, excerpt::Excerpt},
-    payload::{self, INBOX_FORMAT_VERSION, PayloadError},
+    payload::{self, INBOX_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION},
     replica::{Encoding, Replicated},
 };
 use parking_lot::Mutex;
@@ -44,6 +44,12 @@ impl Inboxes {
     }
 }
 
+fn encode(snapshot: &Snapshot) -> Result<Vec<u8>, PayloadError> {
+    let sections = snapshot.sections();
+    let version = if sections.is_some() { SECTIONS_FORMAT_VERSION } else { INBOX_FORMAT_VERSION };
+    payload::encode_with_tail_as(version, snapshot, sections.as_ref())
+}
+
 impl Replicated for Inboxes {
     type Command = Command;
     type Outcome = Vec<StepOutcome>;
@@ -70,7 +76,7 @@ impl Replicated for Inboxes {
 
     fn encode_later(&self) -> Option<Encoding> {
         let snapshot = self.state.snapshot();
-        Some(Box::new(move || payload::encode_as(INBOX_FORMAT_VERSION, &snapshot)))
+        Some(Box::new(move || encode(&snapshot)))
     }
 
     fn replace(&mut self, restored: Inboxes) {
@@ -78,15 +84,17 @@ impl Replicated for Inboxes {
     }
 
     fn encode(&self) -> Result<Vec<u8>, PayloadError> {
-        payload::encode_as(INBOX_FORMAT_VERSION, &self.state)
+        encode(&self.state.snapshot())
     }
 
     fn decode(bytes: &[u8]) -> Result<Inboxes, PayloadError> {
-        payload::decode_up_to(INBOX_FORMAT_VERSION, bytes).map(Inboxes::of)
+        let (_, body) = payload::version(bytes, SECTIONS_FORMAT_VERSION)?;
+        let (snapshot, sections) = payload::decode_body_with_tail::<Snapshot, _>(body)?;
+        Ok(Inboxes::of(snapshot.with_sections(sections)))
     }
 
     fn decode_command(bytes: &[u8]) -> Result<Command, PayloadError> {
-        payload::decode_up_to(INBOX_FORMAT_VERSION, bytes)
+        payload::decode_up_to(SECTIONS_FORMAT_VERSION, bytes)
     }
 
     fn encode_outcome(outcome: &Vec<StepOutcome>) -> Result<Vec<u8>, PayloadError> {

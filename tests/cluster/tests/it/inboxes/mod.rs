@@ -1,9 +1,11 @@
 //! Persistent sessions: what was acknowledged for one reaches it, whatever happens to the node that its client was on.
 
+mod changes;
 mod deaths;
 pub(crate) mod devices;
 mod exactly_once;
 mod founding;
+mod full_queues;
 mod measuring;
 mod membership;
 mod other_clients;

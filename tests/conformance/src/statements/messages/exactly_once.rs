@@ -191,8 +191,7 @@ fn refused(world: &World) -> Outcome {
     subscriber.send(&refusal(0x40, one.id));
     subscriber.send(&refusal(0x50, other.id));
     subscriber.is_alive()?;
-    // Only the close after DISCONNECT tells a client that its last acknowledgements are committed.
-    subscriber.leave()?;
+    subscriber.vanish();
     let mut subscriber = back(world)?;
     send(world, &["new"], 1)?;
     subscriber.message_of("new").map(drop)

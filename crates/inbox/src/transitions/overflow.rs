@@ -1,0 +1,93 @@
+//! What a full inbox does under each queue policy, and the record of its drops.
+
+use rollcall_types::{ClientId, QueuePolicy};
+
+use super::deliver::Offer;
+use crate::parts::delivery::Delivery;
+use crate::parts::drops::DropReport;
+use crate::parts::inbox::Slot;
+use crate::query::Overflow;
+use crate::state::InboxState;
+
+impl InboxState {
+    /// `None` while the group follows the rules of format 6, which drop the newest message.
+    #[must_use]
+    pub fn policy(&self) -> Option<QueuePolicy> {
+        self.stored.policy
+    }
+
+    /// Up to `max` sessions whose overflow is not reported yet.
+    #[must_use]
+    pub fn overflows(&self, max: usize) -> Vec<Overflow> {
+        let overflow = |slot: &Slot| {
+            let (inbox, dropped) = (self.stored.inboxes.get(*slot)?, self.stored.drops.get(slot)?.count);
+            let (client_id, username) = (inbox.client_id.clone(), inbox.login.username().into());
+            Some(Overflow { client_id, username, epoch: inbox.epoch, dropped })
+        };
+        self.drops_to_report.iter().take(max).filter_map(overflow).collect()
+    }
+
+    pub(crate) fn set_policy(&mut self, policy: QueuePolicy) {
+        if self.stored.policy.replace(policy).is_none() {
+            self.park_orphans();
+            self.allow_excess_if_over_limit();
+        }
+    }
+
+    /// Under `reject` the publisher's node checks for space first. What was in flight when the queue filled up is accepted.
+    pub(super) fn may_exceed_limits(&self, offer: Offer<'_>) -> bool {
+        self.stored.policy == Some(QueuePolicy::Reject)
+            && !offer.is_from_feed
+            && !offer.is_event()
+            && self.group_bytes() / 2 < self.group_bytes_max()
+    }
+
+    /// Drops old messages until the new one fits or replaces them. A queue above its limit does not shrink to the limit at once.
+    pub(super) fn drop_oldest_for(&mut self, slot: Slot, new: &Delivery) -> bool {
+        let inbox = self.stored.inboxes.get(slot).filter(|inbox| inbox.set_aside().is_none());
+        let Some(inbox) = inbox.filter(|_| self.group_has_room(new)) else { return false };
+        let (sent, bytes_before) = (inbox.sent_at_most(true), inbox.queue.bytes());
+        while let Some(oldest) = self.stored.inboxes.get_mut(slot).and_then(|inbox| inbox.queue.remove_oldest(sent)) {
+            self.needed.release(&oldest);
+            self.count_drop(slot);
+            self.forget_stranded(slot, &oldest);
+            let Some(inbox) = self.stored.inboxes.get(slot) else { break };
+            let bytes = inbox.queue.bytes();
+            if bytes == 0 || bytes + u64::from(new.bytes) <= bytes_before || self.has_room(inbox, new) {
+                return true;
+            }
+        }
+        false
+    }
+
+    pub(super) fn count_drop(&mut self, slot: Slot) {
+        self.stored.dropped_full += 1;
+        if self.stored.policy.is_none() {
+            return;
+        }
+        let drops = self.stored.drops.entry(slot).or_default();
+        drops.count += 1;
+        if drops.report == DropReport::Armed {
+            drops.report = DropReport::Due;
+            self.drops_to_report.insert(slot);
+        }
+    }
+
+    pub(crate) fn drops_reported(&mut self, client_ids: &[ClientId]) {
+        for client_id in client_ids {
+            if let Some((slot, _)) = self.inbox_of(client_id)
+                && self.drops_to_report.remove(&slot)
+                && let Some(drops) = self.stored.drops.get_mut(&slot)
+            {
+                drops.report = DropReport::Done;
+            }
+        }
+    }
+
+    /// The queue is empty, so its next drop is reported again.
+    pub(super) fn end_overflow(&mut self, slot: Slot) {
+        if let Some(drops) = self.stored.drops.get_mut(&slot).filter(|drops| drops.report == DropReport::Done) {
+            drops.report = DropReport::Armed;
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Messages of shared subscriptions change members without loss or duplicates.
+//!
+//! A message is always in exactly one place: an inbox, the parked messages of its filter, or a relay. One entry moves it into
+//! a relay, and the target group takes it from there exactly once. The leader moves only what the target has capacity for, so
+//! a backlog stays where it is until a member can take it.
+
+use std::sync::Arc;
+
+use crate::command::{Capacity, Choice, Recipients, Transfer};
+use crate::parts::delivery::Delivery;
+use crate::parts::inbox::Slot;
+use crate::query::{MemberCapacity, SharedBacklog};
+use crate::state::InboxState;
+
+/// New messages are parked only while their filter has fewer. Those that come from an inbox are always parked.
+const PARKED_MAX: u64 = 16_384;
+/// The largest transfer.
+const TRANSFER_MAX: Capacity = Capacity { messages: 4096, bytes: 16 << 20 };
+
+impl Capacity {
+    /// Whether no message fits.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.messages == 0 || self.bytes == 0
+    }
+
+    /// Bounded by the largest transfer.
+    fn plus(self, other: Capacity) -> Capacity {
+        if other.is_empty() {
+            return self;
+        }
+        Capacity {
+            messages: self.messages.saturating_add(other.messages).min(TRANSFER_MAX.messages),
+            bytes: self.bytes.saturating_add(other.bytes).min(TRANSFER_MAX.bytes),
+        }
+    }
+
+    /// Subtracts a message; false if there is no space left.
+    fn take(&mut self, delivery: &Delivery) -> bool {
+        let fits = !self.is_empty();
+        if fits {
+            *self = Capacity { messages: self.messages - 1, bytes: self.bytes.saturating_sub(delivery.bytes.into()) };
+        }
+        fits
+    }
+}
+
+impl InboxState {
+    /// The shared subscriptions for which a [`Transfer`] has messages.
+    #[must_use]
+    pub fn shared_backlogs(&self) -> Vec<SharedBacklog> {
+        let parked = self.stored.parked.keys().map(|filter| SharedBacklog { filter: filter.clone(), has_parked: true });
+        let stranded = self.stranded.keys().filter(|filter| !self.stored.parked.contains_key(*filter));
+        parked.chain(stranded.map(|filter| SharedBacklog { filter: filter.clone(), has_parked: false })).collect()
+    }
+
+    pub(crate) fn member_capacity(&self, filter: &str) -> MemberCapacity {
+        let members = self.filters.members(filter).into_iter().flat_map(|all| all.connected.iter().chain(&all.away));
+        let mut sum = MemberCapacity::default();
+        for inbox in members.filter_map(|(slot, options)| self.member(*slot, options)) {
+            sum.connected = sum.connected.plus(self.spare_capacity(inbox));
+            sum.all = sum.all.plus(self.capacity(inbox));
+        }
+        sum
+    }
+
+    pub(crate) fn transfer(&mut self, transfer: &Transfer) {
+        let Transfer { filter, to, mut capacity, from_offline } = transfer.clone();
+        let recipients = Recipients { plain: false, shared: vec![filter.clone()], choice: Choice::Transferred };
+        let relayed = self.stored.relays.get(&to).into_iter().flat_map(|relay| relay.iter_from(0));
+        if relayed.map(|(_, (to, _))| to).any(|to| *to == recipients) {
+            return;
+        }
+        let parked = self.stored.parked.get(&filter).into_iter().flat_map(|parked| parked.iter_from(0));
+        let mut moved: Vec<Delivery> =
+            parked.map(|(one, ())| one.clone()).take_while(|one| capacity.take(one)).collect();
+        if let Some(last) = moved.last() {
+            self.unpark(&filter, last.number + 1);
+        }
+        let offline = self.stranded.get(&filter).filter(|_| from_offline).into_iter().flatten();
+        for slot in offline.take(capacity.messages as usize).copied().collect::<Vec<Slot>>() {
+            if capacity.is_empty() {
+                break;
+            }
+            moved.extend(self.give_up(slot, |one| one.shared() == Some(&filter) && capacity.take(one)));
+        }
+        for delivery in moved {
+            self.needed.hold(&delivery);
+            self.stored.relays.entry(to).or_default().push(delivery, (recipients.clone(), 0));
+        }
+    }
+
+    pub(super) fn may_park(&self, filter: &str, delivery: &Delivery) -> bool {
+        self.group_has_room(delivery) && self.stored.parked.get(filter).is_none_or(|parked| parked.len() < PARKED_MAX)
+    }
+
+    pub(super) fn park(&mut self, delivery: Delivery) {
+        let Some(filter) = delivery.shared() else { return };
+        self.needed.hold(&delivery);
+        let parked = self.stored.parked.entry(filter.clone()).or_default();
+        parked.skip_to(self.stored.next_parked);
+        parked.push(delivery, ());
+        self.stored.next_parked = parked.next();
+    }
+
+    pub(crate) fn unpark(&mut self, filter: &Arc<str>, below: u64) {
+        let Some(parked) = self.stored.parked.get_mut(filter) else { return };
+        parked.remove_below(below, |one| self.needed.release(one));
+        if parked.len() == 0 {
+            self.stored.parked.remove(filter);
+        }
+    }
+
+    /// Takes over what format 6 left.
+    pub(super) fn park_orphans(&mut self) {
+        let mut orphans = Vec::new();
+        self.stored.orphans.remove_below(u64::MAX, |one| orphans.push(one.clone()));
+        for orphan in orphans {
+            self.needed.release(&orphan);
+            self.park(orphan);
+        }
+    }
+}

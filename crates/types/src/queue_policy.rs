@@ -1,0 +1,16 @@
+//! What happens to a message for a session whose queue is full.
+
+use serde::{Deserialize, Serialize};
+
+/// The value of `limits.queue_full`. Stored: add variants only at the end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueuePolicy {
+    /// The new message is dropped for this session.
+    #[default]
+    DropNewest,
+    /// The oldest queued message is dropped to make space.
+    DropOldest,
+    /// The publisher gets an error instead of an acknowledgement.
+    Reject,
+}
