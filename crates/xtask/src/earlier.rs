@@ -8,21 +8,27 @@ use std::process::{Command, Stdio};
 
 /// Where everything of this module lies.
 const FOLDER: &str = "target/upgrade";
-/// Names the revision that is taken when none is given.
+/// Lists the revisions that are taken when none is given.
 const PREVIOUS_RELEASE: &str = "tests/cluster/previous-release";
+
+/// The given revision, or else all releases, the newest first. Runs in the repository's root.
+///
+/// # Errors
+/// A sentence that says what to do.
+pub(crate) fn revisions(given: Option<String>) -> Result<Vec<String>, String> {
+    if let Some(revision) = given {
+        return Ok(vec![revision]);
+    }
+    let releases = releases(&std::fs::read_to_string(PREVIOUS_RELEASE).map_err(|e| of(PREVIOUS_RELEASE, &e))?);
+    if releases.is_empty() { Err(format!("{PREVIOUS_RELEASE} names no revision")) } else { Ok(releases) }
+}
 
 /// Builds the program of a revision, or finds the one that was built before. Runs in the repository's root.
 ///
 /// # Errors
 /// A sentence that says what to do.
-pub(crate) fn program(revision: Option<&str>) -> Result<PathBuf, String> {
-    let named = match revision {
-        Some(revision) => revision.to_owned(),
-        None => previous_release(&std::fs::read_to_string(PREVIOUS_RELEASE).map_err(|e| of(PREVIOUS_RELEASE, &e))?)
-            .ok_or_else(|| format!("{PREVIOUS_RELEASE} names no revision"))?
-            .to_owned(),
-    };
-    let commit = commit_of(&named)?;
+pub(crate) fn program(named: &str) -> Result<PathBuf, String> {
+    let commit = commit_of(named)?;
     let here = std::env::current_dir().map_err(|error| format!("the current folder: {error}"))?.join(FOLDER);
     let folder = here.join(&commit);
     let program = folder.join("rollcall");
@@ -51,9 +57,9 @@ fn of(file: &str, error: &std::io::Error) -> String {
     format!("{file}: {error}")
 }
 
-/// The first line that is no comment.
-fn previous_release(text: &str) -> Option<&str> {
-    text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'))
+/// The lines that are not comments.
+fn releases(text: &str) -> Vec<String> {
+    text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
 }
 
 fn commit_of(revision: &str) -> Result<String, String> {
@@ -83,8 +89,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_revision_is_the_first_line_that_says_anything() {
-        assert_eq!(previous_release("# a\n\n v0.1.0 \nrest\n"), Some("v0.1.0"));
-        assert_eq!(previous_release("# a\n"), None);
+    fn each_line_that_is_not_a_comment_names_a_release() {
+        assert_eq!(releases("# a\n\n v0.2.0 \nv0.1.0\n"), ["v0.2.0", "v0.1.0"]);
+        assert!(releases("# a\n").is_empty());
     }
 }

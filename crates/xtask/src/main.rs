@@ -125,7 +125,7 @@ enum Command {
     },
     /// Replace the program of one node after the other under load: from an earlier release to this one, back, and forth again.
     Upgrade {
-        /// A tag or commit of this repository; without it the one in `tests/cluster/previous-release`. Its program is built
+        /// A tag or commit of this repository; without it each one in `tests/cluster/previous-release`. Its program is built
         /// once and kept.
         #[arg(long, value_name = "REVISION")]
         from: Option<String>,
@@ -221,8 +221,8 @@ fn main() -> ExitCode {
         Command::Fuzz { target, seconds, seed } => (plan::fuzz(target.as_deref(), seconds, seed), false),
         Command::Suites { paho, mosquitto } => (plan::suites(&paho, &mosquitto), false),
         Command::Cluster { scenario } => (plan::cluster(scenario.as_deref()), false),
-        Command::Upgrade { from } => return from_earlier(from.as_deref(), plan::upgrade),
-        Command::Kubernetes { from } => return from_earlier(from.as_deref(), plan::kubernetes),
+        Command::Upgrade { from } => return from_earlier(from, usize::MAX, plan::upgrade),
+        Command::Kubernetes { from } => return from_earlier(from, 1, plan::kubernetes),
         Command::Soak { minutes, rate } => (plan::soak(minutes, rate), false),
         Command::Storm { clients, events } => (plan::storm(clients, events), false),
         Command::Watched { seconds, timings, program } => return watched(seconds, timings, &program),
@@ -254,10 +254,18 @@ fn main() -> ExitCode {
     if done { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs a plan that wants the program of an earlier release.
-fn from_earlier(revision: Option<&str>, plan: fn(&std::path::Path) -> Vec<Step>) -> ExitCode {
-    let program = earlier::program(revision).inspect_err(|sentence| eprintln!("xtask: {sentence}"));
-    if program.is_ok_and(|program| step::run_all(&plan(&program))) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+/// Runs a plan with the program of the given revision, or else of the newest `releases_max` releases.
+fn from_earlier(given: Option<String>, releases_max: usize, plan: fn(&std::path::Path) -> Vec<Step>) -> ExitCode {
+    let report = |sentence: &String| eprintln!("xtask: {sentence}");
+    let passes = |revision: &String| {
+        earlier::program(revision).inspect_err(report).is_ok_and(|program| step::run_all(&plan(&program)))
+    };
+    let revisions = earlier::revisions(given).inspect_err(report);
+    if revisions.is_ok_and(|all| all.iter().take(releases_max).all(passes)) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 fn watched(seconds: u64, timings: bool, line: &[std::ffi::OsString]) -> ExitCode {
