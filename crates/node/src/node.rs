@@ -176,8 +176,14 @@ impl Node {
 }
 
 async fn room_again(parts: &OnceLock<Parts>) {
-    while !parts.get().is_some_and(|parts| parts.store.has_room_again()) {
+    loop {
         tokio::time::sleep(ROOM_LOOK_EVERY).await;
+        let failed = parts.get().map(|parts| &parts.store).filter(|store| store.health().is_err());
+        if let Some(store) = failed.cloned()
+            && tokio::task::spawn_blocking(move || store.has_room_again()).await.unwrap_or(false)
+        {
+            break;
+        }
     }
     tracing::info!("the disk has room again: the node restarts");
 }

@@ -1,9 +1,13 @@
 //! What can go wrong, one type per operation. Each message is a sentence for the operator and says what to do where
 //! there is something to do.
 
-use crate::header::ClusterId;
+use crate::{free_space, header::ClusterId};
 use rollcall_types::{GroupId, NodeId};
 use std::{io, path::PathBuf};
+
+/// What to do about damaged data. An older copy of the directory has forgotten votes and acknowledgements.
+const RECOVERY: &str = "empty the data directory and let the node rejoin; if a majority of the nodes has lost its data, \
+    use `rollcall restore` on a new cluster; never put back an older copy of the directory";
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +57,7 @@ pub enum DirectoryError {
         known: u8,
     },
     /// The header is not what was written.
-    #[error("the header of the data directory {path} is damaged: {reason}; restore the directory from a backup, or empty it and let this node join anew", path = path.display())]
+    #[error("the header of the data directory {path} is damaged: {reason}; {RECOVERY}", path = path.display())]
     Damaged {
         /// The directory.
         path: PathBuf,
@@ -65,7 +69,7 @@ pub enum DirectoryError {
 /// A log, vote or mark on disk is not what was acknowledged. The replica must not serve from it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "the log of {group} is damaged{}: {reason}; this node must not serve from it: restore its data directory from a backup, or empty it and let the node join anew",
+    "the log of {group} is damaged{}: {reason}; this node must not serve from it: {RECOVERY}",
     index.map_or_else(String::new, |index| format!(" at index {index}"))
 )]
 pub struct CorruptLog {
@@ -95,15 +99,21 @@ pub enum StoreError {
         source: io::Error,
     },
     /// The database did not open.
-    #[error("the database in {path} cannot be opened: {reason}; if its files are damaged, restore the data directory from a backup, or empty it and let the node join anew", path = path.display())]
+    #[error("the database in {path} cannot be opened: {reason}; if its files are damaged, {RECOVERY}", path = path.display())]
     Database {
         /// The database's directory.
         path: PathBuf,
         /// What it said.
         reason: String,
     },
+    /// Another process has the database open, although the directory's lock was free.
+    #[error("the database in {path} is in use by another process; stop that one, or give this node its own data directory", path = path.display())]
+    InUse {
+        /// The database's directory.
+        path: PathBuf,
+    },
     /// The record of what was acknowledged is damaged or missing, so nothing can be trusted.
-    #[error("the record of acknowledged writes {path} cannot be used: {reason}; restore the data directory from a backup, or empty it and let the node join anew", path = path.display())]
+    #[error("the record of acknowledged writes {path} cannot be used: {reason}; {RECOVERY}", path = path.display())]
     Witness {
         /// The file.
         path: PathBuf,
@@ -111,7 +121,7 @@ pub enum StoreError {
         reason: String,
     },
     /// A segment of the journal is damaged or missing.
-    #[error("the journal file {path} cannot be used: {reason}; restore the data directory from a backup, or empty it and let the node join anew", path = path.display())]
+    #[error("the journal file {path} cannot be used: {reason}; {RECOVERY}", path = path.display())]
     Journal {
         /// The file.
         path: PathBuf,
@@ -149,7 +159,7 @@ pub enum SnapshotError {
         source: io::Error,
     },
     /// The file is not what was written.
-    #[error("the snapshot {path} of {group} is damaged: {reason}; this node must not serve from it: restore its data directory from a backup, or empty it and let the node join anew", path = path.display())]
+    #[error("the snapshot {path} of {group} is damaged: {reason}; this node must not serve from it: {RECOVERY}", path = path.display())]
     Damaged {
         /// The group.
         group: GroupId,
@@ -160,7 +170,7 @@ pub enum SnapshotError {
     },
     /// The log begins after the newest snapshot ends.
     #[error(
-        "the log of {group} begins after index {purged}, and no snapshot reaches that far; restore the data directory from a backup, or empty it and let the node join anew"
+        "the log of {group} begins after index {purged}, and no snapshot reaches that far; {RECOVERY}"
     )]
     Missing {
         /// The group.
@@ -186,7 +196,6 @@ pub(crate) fn disk(doing: &str, error: &(dyn std::error::Error + 'static)) -> io
         Some(sled::Error::Io(cause)) => Some(cause),
         _ => error.downcast_ref::<io::Error>(),
     };
-    let is_full = cause.is_some_and(|cause| cause.kind() == io::ErrorKind::StorageFull);
-    let kind = if is_full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
+    let kind = cause.map(io::Error::kind).filter(|kind| free_space::is_exhausted(*kind)).unwrap_or(io::ErrorKind::Other);
     io::Error::new(kind, format!("{doing} failed: {error}"))
 }

@@ -1,7 +1,7 @@
 //! Whether the store may still be trusted. Once it failed it stays failed: after an error of the disk nobody knows what
 //! it holds, and a second attempt at a failed sync may report success without having written anything.
 
-use crate::metrics::Metrics;
+use crate::{free_space, metrics::Metrics};
 use std::{
     io,
     sync::{Arc, OnceLock},
@@ -31,7 +31,7 @@ impl Health {
     }
 
     pub(crate) fn ran_out_of_room(&self) -> bool {
-        matches!(self.failure.get(), Some((_, io::ErrorKind::StorageFull)))
+        self.failure.get().is_some_and(|(_, kind)| free_space::is_exhausted(*kind))
     }
 
     /// The error every call gets once the store failed.

@@ -13,6 +13,7 @@
 //!   how far each group was acknowledged (`witness`), since sled drops a torn tail without a word.
 //! - The logs of inbox groups are not in sled but in the `journal`, which has a writer and a witness of its own.
 //! - After one failed write, flush or sync the store is failed for good ([`Store::health`]) and acknowledges nothing.
+//!   The next process reads the disk, not the `page_cache`.
 //!
 //! Start reading at [`Store`], then [`LogStore`], then `writer`.
 
@@ -23,11 +24,13 @@ mod config;
 mod directory;
 mod envelope;
 mod error;
+mod free_space;
 mod header;
 mod health;
 mod journal;
 mod log;
 pub mod metrics;
+mod page_cache;
 mod raft_types;
 mod runtime;
 #[cfg(feature = "simulation")]

@@ -5,6 +5,7 @@ use crate::{
     config::StoreConfig,
     directory::DataDirectory,
     error::StoreError,
+    free_space,
     header::DirectoryId,
     health::Health,
     journal::{self, writer::Journal},
@@ -20,6 +21,7 @@ use crate::{
         writer::{Shared, SyncDatabase, Writer},
     },
     metrics::Metrics,
+    page_cache,
     snapshots::store::SnapshotStore,
 };
 use parking_lot::Mutex;
@@ -51,9 +53,6 @@ const DIRECTORY_KEY: &[u8] = b"directory";
 
 /// An inbox group has so many times the entry cache of another group: one of its entries may fill that.
 const INBOX_CACHE_FACTOR: usize = 8;
-
-/// With less free space a store would fail again at once.
-const ROOM_TO_START_BYTES: u64 = 32 << 20;
 
 /// The store. Dropping it closes it.
 pub struct Store {
@@ -219,12 +218,7 @@ impl Store {
     /// Blocks on the disk, if the store has failed.
     #[must_use]
     pub fn has_room_again(&self) -> bool {
-        let has_room = |disk: rustix::fs::StatVfs| {
-            // Some file systems count no inodes.
-            disk.f_bavail.saturating_mul(disk.f_frsize) >= ROOM_TO_START_BYTES
-                && (disk.f_favail > 0 || disk.f_files == 0)
-        };
-        self.shared.health.ran_out_of_room() && rustix::fs::statvfs(self.directory.path()).is_ok_and(has_room)
+        self.shared.health.ran_out_of_room() && free_space::suffices(self.directory.path())
     }
 
     /// Group commits since the store was opened: how often the disk was waited for.
@@ -279,6 +273,9 @@ fn open_all(directory: &DataDirectory, path: &Path, config: &StoreConfig) -> Res
         return Err(refuse("its file is missing".to_owned()));
     }
     atomic_file::create_directory(path).map_err(io)?;
+    for cached in [&path.join("blobs"), path] {
+        page_cache::evict_path(cached).map_err(io)?;
+    }
     let database = open_database(path, config)?;
     for synced in [&path.join("blobs"), path] {
         atomic_file::sync_directory(synced).map_err(io)?;
@@ -314,9 +311,10 @@ pub(crate) fn open_database(path: &Path, config: &StoreConfig) -> Result<sled::D
     loop {
         match settings.open() {
             Ok(database) => return Ok(database),
-            Err(sled::Error::Io(error))
-                if attempts < LOCK_ATTEMPTS && error.to_string().contains("could not acquire lock") =>
-            {
+            Err(sled::Error::Io(error)) if error.to_string().contains("could not acquire lock") => {
+                if attempts == LOCK_ATTEMPTS {
+                    return Err(StoreError::InUse { path: path.to_owned() });
+                }
                 attempts += 1;
                 thread::sleep(LOCK_PAUSE);
             }

@@ -15,6 +15,7 @@ use crate::{
         segment::{Folder, Location, Segment},
     },
     log::witness::Witness,
+    page_cache,
 };
 use std::{
     io::{self, BufReader, Read as _},
@@ -45,7 +46,12 @@ pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Ap
     let mut last = None;
     for number in &numbers {
         let segment = folder.open(*number).map_err(io)?;
-        scan(&folder, &segment, numbers.last() == Some(number), &mut contents)?;
+        let is_last = numbers.last() == Some(number);
+        // A segment gets a successor only after its last sync has succeeded.
+        if is_last {
+            page_cache::evict(&segment.file).map_err(io)?;
+        }
+        scan(&folder, &segment, is_last, &mut contents)?;
         last = Some(segment);
     }
     let mut expected = contents.first_segment..numbers.last().copied().unwrap_or(0);
@@ -55,7 +61,7 @@ pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Ap
     check_groups(&contents, &witness)?;
     let last = last.map_or_else(|| folder.create(0), Ok).map_err(io)?;
     last.file.set_len(contents.ends.get(&last.number).copied().unwrap_or(0)).map_err(io)?;
-    // After a kill the last commit, and the name of its file, may have been read from memory.
+    // After a kill the name of the file may not be durable yet.
     last.file.sync_data().and_then(|()| atomic_file::sync_directory(&path)).map_err(io)?;
     let mut appender = Appender::new(folder, witness, contents, last, config.clone());
     appender.delete_retired().map_err(io)?;

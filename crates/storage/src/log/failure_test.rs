@@ -109,3 +109,18 @@ async fn a_panicking_writer_fails_the_store() {
     assert!(append(&mut log, 0).await.is_err());
     assert!(store.health().unwrap_err().contains("panicked"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_and_an_exceeded_quota_allow_a_restart_and_other_errors_do_not() {
+    use rustix::io::Errno;
+    for (errno, restarts) in [(Errno::NOSPC, true), (Errno::DQUOT, true), (Errno::IO, false)] {
+        let place = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::open(place.path()).unwrap();
+        let sync = Box::new(move || Err(errno.into()));
+        let store = Store::open_with(&directory, StoreConfig::default(), Some(sync)).unwrap();
+        let (mut log, _) = store.group(GroupId(1)).unwrap();
+        assert!(!store.has_room_again());
+        assert!(append(&mut log, 0).await.is_err());
+        assert_eq!(store.has_room_again(), restarts, "{errno}");
+    }
+}

@@ -13,6 +13,7 @@ use crate::{
     envelope::{EnvelopeError, Place},
     error::StoreError,
     header::DirectoryId,
+    page_cache,
 };
 use rollcall_types::GroupId;
 use serde::{Deserialize, Serialize};
@@ -52,6 +53,8 @@ impl Witness {
     pub(crate) fn open(path: &Path, directory: DirectoryId) -> Result<Option<Witness>, StoreError> {
         let io = |source: io::Error| StoreError::Io { path: path.to_owned(), source };
         let refuse = |reason: String| StoreError::Witness { path: path.to_owned(), reason };
+        // This syncs, too: after a kill the newest slot may not be on the disk yet, and the other one is about to be overwritten.
+        page_cache::evict_path(path).map_err(io)?;
         let Some(bytes) = atomic_file::read_if_there(path).map_err(io)? else {
             return Ok(None);
         };
@@ -73,8 +76,6 @@ impl Witness {
             (Err(left), Err(right)) => return Err(refuse(format!("both of its slots are damaged: {left}; {right}"))),
         };
         let file = OpenOptions::new().read(true).write(true).open(path).map_err(io)?;
-        // After a kill the newest slot may not be on the disk yet, and the other one is about to be overwritten.
-        file.sync_data().map_err(io)?;
         Ok(Some(Witness { file, directory, statement, slot: 1 - newest, unsynced: false }))
     }
 

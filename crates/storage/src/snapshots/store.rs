@@ -10,7 +10,8 @@ use crate::{
 use parking_lot::Mutex;
 use rollcall_types::GroupId;
 use std::{
-    fs, io,
+    fs::{self, File},
+    io::{self, Read as _},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -54,6 +55,10 @@ impl SnapshotStore {
         }
         names.sort();
         let newest = names.iter().rfind(|name| name.to_str().is_some_and(file::is_file_name)).cloned();
+        if newest.is_some() {
+            // The previous process may have ended between the rename and this sync.
+            atomic_file::sync_directory(&directory).map_err(io)?;
+        }
         for name in names.iter().filter(|name| Some(*name) != newest.as_ref()) {
             let ours = name.to_str().and_then(|name| name.split('.').next()).is_some_and(file::is_file_name);
             if ours {
@@ -86,10 +91,8 @@ impl SnapshotStore {
         let inner = Arc::clone(&self.inner);
         let saving = tokio::task::spawn_blocking(move || inner.save(&meta, &content));
         let saved = saving.await.map_err(io::Error::other)?;
-        // The group ends over it, and only a failed store has the node start again when there is room.
-        if let Err(SnapshotError::Io { source, .. }) = &saved
-            && source.kind() == io::ErrorKind::StorageFull
-        {
+        // The group stops on this error, and only a failed store restarts the node when there is free space.
+        if let Err(SnapshotError::Io { source, .. }) = &saved {
             self.health.fail(&disk("writing a snapshot", source));
         }
         Ok(saved?)
@@ -118,6 +121,10 @@ impl Inner {
         let path = self.directory.join(file::file_name(meta.last_log_id));
         let io = |source: io::Error| SnapshotError::Io { group: self.group, path: path.clone(), source };
         let head = file::encode_head(self.group, meta, content).map_err(|error| io(io::Error::other(error)))?;
+        // Every start installs the snapshot that it has just loaded. A second copy would need free space.
+        if newest.as_ref().is_some_and(|(_, kept)| begins_with(kept, &head)) {
+            return Ok(());
+        }
         atomic_file::create_directory(&self.directory).map_err(io)?;
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("before_snapshot");
@@ -141,4 +148,10 @@ impl Inner {
         })?;
         Ok((meta, file.split_off(begin)))
     }
+}
+
+/// The head holds the position, and the length and checksum of the content.
+fn begins_with(path: &Path, head: &[u8]) -> bool {
+    let mut stored = vec![0; head.len()];
+    File::open(path).and_then(|mut file| file.read_exact(&mut stored)).is_ok() && stored == head
 }

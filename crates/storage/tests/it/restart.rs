@@ -335,3 +335,40 @@ async fn a_database_of_another_directory_is_refused() {
     let refusal = Store::open(&directory, StoreConfig::default()).map(|_| ()).unwrap_err().to_string();
     assert!(refusal.contains("made for another data directory"), "{refusal}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_snapshot_that_a_start_has_loaded_is_not_written_again() {
+    use std::os::unix::fs::MetadataExt as _;
+    let place = tempfile::tempdir().unwrap();
+    let files = place.path().join("snapshots/group-1");
+    let inode = || fs::read_dir(&files).unwrap().next().unwrap().unwrap().metadata().unwrap().ino();
+    open(place.path()).group(GROUP).unwrap().1.save(snapshot_meta(1, 5), vec![1; 100]).await.unwrap();
+    let before = inode();
+    let store = open(place.path());
+    let (_, snapshots) = store.group(GROUP).unwrap();
+    let (meta, content) = snapshots.load().await.unwrap().unwrap();
+    snapshots.save(meta, content).await.unwrap();
+    assert_eq!(inode(), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_cannot_be_written_fails_the_store() {
+    let place = tempfile::tempdir().unwrap();
+    let store = open(place.path());
+    let (_, snapshots) = store.group(GROUP).unwrap();
+    fs::write(place.path().join("snapshots"), "not a directory").unwrap();
+    assert!(snapshots.save(snapshot_meta(1, 5), vec![1]).await.is_err());
+    assert!(store.health().unwrap_err().contains("writing a snapshot failed"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_in_use_is_refused_even_if_its_lock_file_was_deleted() {
+    let place = tempfile::tempdir().unwrap();
+    let store = open(place.path());
+    let (mut log, _) = store.group(GROUP).unwrap();
+    fs::remove_file(place.path().join("lock")).unwrap();
+    let second = DataDirectory::open(place.path()).unwrap();
+    let refusal = Store::open(&second, StoreConfig::default()).map(|_| ()).unwrap_err();
+    assert!(matches!(refusal, StoreError::InUse { .. }), "{refusal}");
+    append(&mut log, entries(1, 0..3)).await.unwrap();
+}

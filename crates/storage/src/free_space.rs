@@ -1,0 +1,57 @@
+//! Whether a disk that was full has enough free space for a restart.
+
+use rustix::fs::{FallocateFlags, StatVfs};
+use std::{
+    fs::{self, File},
+    io::{self, Read as _, Write as _},
+    path::Path,
+};
+
+/// With less free space a store would fail again at once.
+const START_BYTES: u64 = 32 << 20;
+
+/// Whether the error means that the disk is full or a quota is exceeded.
+pub(crate) fn is_exhausted(kind: io::ErrorKind) -> bool {
+    matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Whether this process can write [`START_BYTES`] in the directory. Blocks on the disk.
+pub(crate) fn suffices(directory: &Path) -> bool {
+    // Some file systems count no inodes.
+    let is_free = |disk: StatVfs| {
+        disk.f_bavail.saturating_mul(disk.f_frsize) >= START_BYTES && (disk.f_favail > 0 || disk.f_files == 0)
+    };
+    rustix::fs::statvfs(directory).is_ok_and(is_free) && allocate(directory).is_ok()
+}
+
+/// `statvfs` does not show the quota of a user or a group. Only an allocation does.
+fn allocate(directory: &Path) -> io::Result<()> {
+    let path = directory.join("free-space-probe");
+    let mut file = File::create(&path)?;
+    fs::remove_file(&path)?;
+    match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, START_BYTES) {
+        Ok(()) => file.write_all(&[1])?,
+        Err(rustix::io::Errno::OPNOTSUPP) => drop(io::copy(&mut io::repeat(1).take(START_BYTES), &mut file)?),
+        Err(errno) => return Err(errno.into()),
+    }
+    file.sync_data()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_probe_leaves_nothing_behind() {
+        let place = tempfile::tempdir().unwrap();
+        assert!(suffices(place.path()));
+        assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn free_space_that_cannot_be_allocated_does_not_suffice() {
+        let place = tempfile::tempdir().unwrap();
+        fs::create_dir(place.path().join("free-space-probe")).unwrap();
+        assert!(!suffices(place.path()));
+    }
+}
