@@ -284,8 +284,9 @@ impl LeaseManager {
             }
             return;
         };
-        // Until an entry of its own is applied, a leader does not know all that earlier ones have committed.
-        if cluster.replica().position().term != term {
+        // Until an entry of its own is applied, a leader does not know all that earlier ones have committed. While its disk hangs,
+        // it proposes nothing.
+        if cluster.replica().position().term != term || !cluster.handle().is_leader() {
             return;
         }
         let earlier_release = !self.replication.cluster().writes(LIVENESS_FORMAT_VERSION);

@@ -23,6 +23,8 @@ pub enum LeaseEnd {
     RanOut,
     /// The cluster has retired this incarnation.
     Retired,
+    /// The node gave it up, because its disk has failed or hangs.
+    CannotWrite,
     /// The node was told to stop keeping it.
     Stopped,
 }
@@ -54,7 +56,16 @@ pub struct LeaseRenewal<'a> {
 /// Renews until the lease ends, and with it the grant. `held` turns true with the first acknowledgement that
 /// leaves the node something of the quota.
 pub async fn renew_lease(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
-    let end = keep(renewal, held, stop).await;
+    let end = tokio::select! {
+        biased;
+        () = renewal.groups.until_write_fault() => {
+            renewal.gate.end(renewal.owner.incarnation);
+            metrics::counter!(LEASES_LOST).increment(1);
+            metrics::gauge!(LEASE_REMAINING).set(0.0);
+            LeaseEnd::CannotWrite
+        }
+        end = keep(renewal, held, stop) => end,
+    };
     renewal.quota.revoke();
     end
 }

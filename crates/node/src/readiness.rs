@@ -27,7 +27,8 @@ impl Readiness for NodeReadiness {
         match self.parts.get() {
             None => not_ready.push("the node has not joined its cluster yet".to_owned()),
             Some(parts) => {
-                not_ready.extend(parts.store.health().err().map(|reason| format!("storage: {reason}")));
+                let fault = || parts.member.replication.groups().write_fault().map(|fault| fault.to_string());
+                not_ready.extend(parts.store.health().err().or_else(fault).map(|reason| format!("storage: {reason}")));
                 not_ready.extend(parts.member.not_ready());
             }
         }

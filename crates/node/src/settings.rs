@@ -340,6 +340,8 @@ fn read(path: &Path) -> Result<Vec<u8>, MeshError> {
 pub(crate) fn groups(config: &Config, founding: &Founding) -> GroupsConfig {
     GroupsConfig {
         status_deadline: Duration::from_millis(config.cluster.status_deadline_ms),
+        // A longer lease is chosen to ride out longer pauses.
+        disk_stall_timeout: rollcall_raft::DISK_STALL_TIMEOUT.max(Duration::from_millis(config.cluster.lease_ms)),
         offline_record_keep_ms: u64::from(founding.offline_record_keep_s) * 1000,
         retained: retained(config, founding.partitions),
         inbox_limits: inboxes(config, founding.partitions),

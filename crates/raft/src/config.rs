@@ -20,6 +20,8 @@ pub struct GroupsConfig {
     pub status_deadline: Duration,
     /// A claim ends in an error after this; a release then follows it by itself.
     pub claim_deadline: Duration,
+    /// The node stops serving while one write to a log takes longer than this.
+    pub disk_stall_timeout: Duration,
     /// Offline records without a session are forgotten after this many milliseconds.
     pub offline_record_keep_ms: u64,
     /// Log entries between two snapshots of a group: what a node keeps in memory of its log grows until then. A snapshot
@@ -55,6 +57,7 @@ impl Default for GroupsConfig {
             election_max: Duration::from_millis(600),
             status_deadline: Duration::from_millis(1000),
             claim_deadline: Duration::from_millis(5000),
+            disk_stall_timeout: DISK_STALL_TIMEOUT,
             offline_record_keep_ms: 604_800_000,
             snapshot_every: 5_000,
             feed_entries_max: FEED_ENTRIES_MAX_DEFAULT,
@@ -139,6 +142,11 @@ pub(crate) const UNANSWERED_PAUSE: Duration = Duration::from_millis(200);
 pub(crate) const PROPOSE_TRY: Duration = Duration::from_millis(2000);
 /// A leader whose log has waited for so many milliseconds to be committed gives no read points: what it knows may be old.
 pub(crate) const COMMIT_WAIT_MS_MAX: u64 = 1000;
+/// The shortest [`GroupsConfig::disk_stall_timeout`]. It is ten times a slow sync, and as long as the default lease: the clients of
+/// a node with a hung disk wait about as long as those of a dead node.
+pub const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the store is checked for a failure or a hung write.
+pub(crate) const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Milliseconds by which the times that people read may differ from a leader's clock.
 pub(crate) const REAL_TIME_OFF_MS_MAX: u64 = 250;
 /// How often a leader looks for housekeeping.

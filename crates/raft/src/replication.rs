@@ -13,7 +13,7 @@ use crate::{
         follower::{self, FeedSink},
     },
     groups::{
-        Groups, Topology, group::GroupError, hosting::Hosting, housekeeping, inbox_hosting, leadership,
+        Groups, Topology, disk_watch, group::GroupError, hosting::Hosting, housekeeping, inbox_hosting, leadership,
         stores::AnyStores,
     },
     inboxes::{client::InboxClient, routes::InboxRoutes},
@@ -89,6 +89,7 @@ impl Replication {
             ));
             tasks.spawn(housekeeping::watch_cluster_group(Arc::clone(&groups), stop.clone()));
             tasks.spawn(until(stop.clone(), leadership::check_quorums(Arc::clone(&groups))));
+            tasks.spawn(until(stop.clone(), disk_watch::run(Arc::clone(&groups), Arc::clone(&store))));
             let hosting = Arc::new(Hosting { groups: Arc::clone(&groups), store: Arc::clone(&store), metrics });
             for partition in present_here(&groups, store.known_groups()) {
                 hosting.open(partition).await?;

@@ -2,6 +2,7 @@
 //!
 //! A term begins with a registration at the cluster group, opens the MQTT listeners when the first heartbeat is
 //! acknowledged and the feeds are followed, and ends with the lease: then every socket is closed at once, and the node registers anew.
+//! A node that cannot write gives up its lease, and registers only when it can write again.
 
 use crate::{
     error::ServeError,
@@ -27,6 +28,8 @@ use tokio_util::sync::CancellationToken;
 const DEPARTURE_ASKED_EVERY: Duration = Duration::from_secs(1);
 /// Longest wait for a registration before it is tried afresh.
 const REGISTER_WITHIN: Duration = Duration::from_secs(2);
+/// Longest wait for the retirement of a node that cannot write. An election fits in.
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pause before a refused registration is tried again.
 const REGISTER_PAUSE: Duration = Duration::from_millis(100);
 
@@ -105,8 +108,9 @@ impl<'a> Serving<'a> {
             quit.cancel();
             std::future::pending::<()>().await;
         };
+        let groups = self.member.replication.groups();
         let serving = async {
-            while !quit.is_cancelled() {
+            while quit.run_until_cancelled(groups.until_writable()).await.is_some() && !quit.is_cancelled() {
                 if let Some(rest) = Rest::known(&self.member.replication) {
                     tracing::info!(why = rest.sentence(), "this node serves nobody for now");
                     tokio::select! {
@@ -123,6 +127,7 @@ impl<'a> Serving<'a> {
                 let registered = tokio::select! {
                     biased;
                     () = standing::rest_wanted(&self.member.replication, true) => continue,
+                    () = groups.until_write_fault() => continue,
                     registered = self.register(&quit) => registered,
                 };
                 let incarnation = match registered {
@@ -131,7 +136,7 @@ impl<'a> Serving<'a> {
                     Err(error) => return Err(error),
                 };
                 served = true;
-                let owner = Owner { node: self.member.replication.groups().me(), incarnation };
+                let owner = Owner { node: groups.me(), incarnation };
                 tracing::info!(%incarnation, "a serving term begins");
                 self.member.broker.end_earlier_sessions(incarnation).await;
                 let end = self.term(owner, listeners, &mut has_listened, &quit).await;
@@ -151,6 +156,11 @@ impl<'a> Serving<'a> {
                     LeaseEnd::Stopped if quit.is_cancelled() => break,
                     LeaseEnd::Stopped => tracing::info!(%incarnation, "its clients were asked to go elsewhere"),
                     LeaseEnd::RanOut => tracing::warn!(%incarnation, "lease over, all clients were hung up"),
+                    LeaseEnd::CannotWrite => {
+                        tracing::warn!(%incarnation, "lease given up because the node cannot write, all clients were disconnected");
+                        // So that the others need not wait for the lease to run out.
+                        self.retire(owner, RETIRE_TIMEOUT).await;
+                    }
                     LeaseEnd::Retired => {
                         tracing::warn!(%incarnation, "retired by the cluster, all clients were hung up")
                     }
@@ -388,8 +398,13 @@ impl<'a> Serving<'a> {
         self.member.gate.end(owner.incarnation);
         self.member.replication.inbox_routes().end();
         self.member.quota.revoke();
+        self.retire(owner, REGISTER_WITHIN).await;
+    }
+
+    /// Ends the incarnation in the log. Its gate must be closed.
+    async fn retire(&self, owner: Owner, timeout: Duration) {
         let change = ClusterChange::Retire { node: owner.node, up_to: owner.incarnation };
-        if let Err(error) = self.member.replication.cluster().change(&change, REGISTER_WITHIN).await {
+        if let Err(error) = self.member.replication.cluster().change(&change, timeout).await {
             tracing::warn!(%error, "the incarnation was not retired; its lease ends it");
         }
     }

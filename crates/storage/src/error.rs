@@ -169,9 +169,7 @@ pub enum SnapshotError {
         reason: String,
     },
     /// The log begins after the newest snapshot ends.
-    #[error(
-        "the log of {group} begins after index {purged}, and no snapshot reaches that far; {RECOVERY}"
-    )]
+    #[error("the log of {group} begins after index {purged}, and no snapshot reaches that far; {RECOVERY}")]
     Missing {
         /// The group.
         group: GroupId,
@@ -196,6 +194,7 @@ pub(crate) fn disk(doing: &str, error: &(dyn std::error::Error + 'static)) -> io
         Some(sled::Error::Io(cause)) => Some(cause),
         _ => error.downcast_ref::<io::Error>(),
     };
-    let kind = cause.map(io::Error::kind).filter(|kind| free_space::is_exhausted(*kind)).unwrap_or(io::ErrorKind::Other);
+    let kind =
+        cause.map(io::Error::kind).filter(|kind| free_space::is_exhausted(*kind)).unwrap_or(io::ErrorKind::Other);
     io::Error::new(kind, format!("{doing} failed: {error}"))
 }

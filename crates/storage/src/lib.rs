@@ -40,6 +40,7 @@ mod store;
 #[cfg(test)]
 mod stored_test;
 mod timer;
+mod writes_in_progress;
 
 pub use config::StoreConfig;
 pub use directory::DataDirectory;

@@ -23,6 +23,7 @@ use crate::{
     metrics::Metrics,
     page_cache,
     snapshots::store::SnapshotStore,
+    writes_in_progress::WritesInProgress,
 };
 use parking_lot::Mutex;
 use rollcall_types::GroupId;
@@ -107,6 +108,7 @@ impl Store {
             queue: Queue::new(),
             health: Arc::new(Health::new(Arc::clone(&metrics))),
             metrics,
+            writes: WritesInProgress::default(),
             commits: AtomicU64::new(0),
             purged_values: AtomicU64::new(0),
             config,
@@ -212,6 +214,12 @@ impl Store {
     /// A sentence saying what failed first. It never recovers: the process has to end.
     pub fn health(&self) -> Result<(), String> {
         self.shared.health.reason().map_or(Ok(()), |reason| Err(reason.to_owned()))
+    }
+
+    /// A number that identifies the oldest write to a log that is in progress. It stays the same while the disk hangs.
+    #[must_use]
+    pub fn oldest_write(&self) -> Option<u64> {
+        self.shared.writes.oldest()
     }
 
     /// Whether the store has failed because its disk was full, and the disk has room now. A new process can open it.

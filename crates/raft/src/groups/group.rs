@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use openraft::{
     ChangeMembers, Instant as _, Raft, ServerState, SnapshotPolicy,
     async_runtime::watch::WatchReceiver as _,
-    errors::{InitializeError, RaftError},
+    errors::{Fatal, InitializeError, RaftError},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::PeerLinks;
@@ -22,7 +22,10 @@ use rollcall_storage::TypeConfig;
 use rollcall_types::{BootTime, GroupId, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering},
+    },
     time::Duration,
 };
 
@@ -37,6 +40,18 @@ pub struct GroupHandle {
     pub(crate) uncommitted: Mutex<Uncommitted>,
     /// A voter whose last acknowledgement is older than this answers late.
     late_after: Duration,
+    /// An [`Activity`].
+    activity: AtomicU8,
+}
+
+/// Whether a replica takes part in its group; see [`disk_watch`](super::disk_watch).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Activity {
+    Active,
+    /// The disk hangs. A leader resumes its term afterwards, unless the others have elected.
+    Suspended,
+    /// The disk or a group has failed.
+    Ended,
 }
 
 /// The last entry that was seen in the log before it was committed, and when.
@@ -99,7 +114,9 @@ impl<S: Replicated> Group<S> {
             .await
             .map_err(|reason| GroupError::Storage { group: id, reason })?;
         let (violations, uncommitted) = (Violations::new(id), Mutex::default());
-        let handle = Arc::new(GroupHandle { id, me, raft, log, outbound, violations, uncommitted, late_after });
+        let activity = AtomicU8::new(Activity::Active as u8);
+        let handle =
+            Arc::new(GroupHandle { id, me, raft, log, outbound, violations, uncommitted, late_after, activity });
         Ok(Group { handle, replica })
     }
 
@@ -123,9 +140,25 @@ impl GroupHandle {
         self.id
     }
 
-    /// The term in which this node leads, by its own belief.
+    /// False while this node cannot write.
+    pub(crate) fn is_active(&self) -> bool {
+        self.activity.load(Ordering::Relaxed) == Activity::Active as u8
+    }
+
+    pub(crate) fn set_activity(&self, activity: Activity) {
+        self.activity.store(activity as u8, Ordering::Relaxed);
+        self.outbound.suspend(activity != Activity::Active);
+        self.raft.runtime_config().elect(activity == Activity::Active);
+    }
+
+    /// The term in which this node leads, by its own belief. A term that has ended never comes back, so it lasts while the disk
+    /// hangs; see [`Self::is_leader`].
     #[must_use]
     pub fn leading_term(&self) -> Option<u64> {
+        // A Raft instance that stops leaves its last server metrics as they are.
+        if self.activity.load(Ordering::Relaxed) == Activity::Ended as u8 {
+            return None;
+        }
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         (metrics.state == ServerState::Leader).then(|| metrics.vote.leader_id.term)
@@ -137,18 +170,18 @@ impl GroupHandle {
         self.log.saved_term()
     }
 
-    /// Whether this node believes that it leads.
+    /// Whether this node believes that it leads, and can write.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        self.leading_term().is_some()
+        self.is_active() && self.leading_term().is_some()
     }
 
-    /// Who leads, by this node's belief.
+    /// Who leads, by this node's belief. Unknown while it cannot write.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         let metrics = self.raft.server_metrics();
         let leader = metrics.borrow_watched().current_leader;
-        leader.map(NodeId)
+        leader.filter(|_| self.is_active()).map(NodeId)
     }
 
     /// The voters of the present configuration, one set per half of a joint one.
@@ -334,6 +367,14 @@ impl GroupHandle {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
         (metrics.last_applied.as_ref().map_or(0, |l| l.index), metrics.last_log.as_ref().map_or(0, |l| l.index))
+    }
+
+    /// The error on which the Raft instance has stopped, if it has.
+    pub(crate) fn fatal_error(&self) -> Option<String> {
+        match &self.raft.metrics().borrow_watched().running_state {
+            Ok(()) | Err(Fatal::Stopped) => None,
+            Err(error) => Some(format!("{} has stopped: {error}", self.id)),
+        }
     }
 
     /// A failure that ended the group on this node, or the invariants that were seen not to hold, if there was one.

@@ -91,11 +91,11 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<Hosted>, metrics: Metri
             _ = cluster.changed() => {}
             () = sleep_coarsely(HOUSEKEEPING_EVERY) => {}
         }
-        let term = group.handle.leading_term();
-        gauges.set(term.is_some(), group.replica.position().index);
+        let leads = group.handle.is_leader();
+        gauges.set(leads, group.replica.position().index);
         promises.look(&group.replica.read(), &group.handle.violations);
         group.handle.commits();
-        if term.is_none() {
+        if !leads {
             continue;
         }
         let (steps, expired) = {

@@ -1,5 +1,6 @@
 //! All groups of this node, where the others are, and who leads them.
 
+pub(crate) mod disk_watch;
 pub(crate) mod group;
 pub(crate) mod hosted;
 pub(crate) mod hosting;
@@ -15,6 +16,7 @@ pub(crate) mod violations;
 use crate::{
     config::GroupsConfig,
     groups::{
+        disk_watch::WriteFault,
         group::{Group, GroupError, GroupHandle},
         hosted::{Hosted, HostedInboxes},
         stores::StartRaft,
@@ -70,6 +72,7 @@ pub struct Groups {
     mesh: Arc<dyn PeerLinks>,
     living: Living,
     endings: HeardEndings,
+    write_fault: watch::Sender<Option<WriteFault>>,
     /// They learn of claims of theirs that others have ended.
     pub(crate) connections: Arc<dyn ConnectionEnding>,
     /// A backup is awaited, or is being restored.
@@ -112,6 +115,7 @@ impl Groups {
             mesh,
             living: Living::default(),
             endings: HeardEndings::default(),
+            write_fault: watch::Sender::new(None),
         }))
     }
 
@@ -172,6 +176,10 @@ impl Groups {
 
     /// Whether presence queries are answered. Until a restore is complete, a part of the clients may be missing.
     pub(crate) fn answering(&self) -> Result<(), StatusError> {
+        // Peers could answer, but the users and policies known here may be out of date.
+        if !self.cluster.handle.is_active() {
+            return Err(StatusError::NoQuorum);
+        }
         if self.restoring.load(Ordering::SeqCst) { Err(StatusError::NotReady) } else { Ok(()) }
     }
 
@@ -218,7 +226,7 @@ impl Groups {
     }
 
     /// The replica of a partition here, if questions are to be answered from it: it votes, so it keeps up, and it is to
-    /// stay. One that still learns, or is on its way out, would only make the question wait.
+    /// stay. One that still learns, is suspended, or is on its way out, would only make the question wait.
     #[must_use]
     pub fn answering_replica_of(&self, partition: PartitionId) -> Option<Arc<Hosted>> {
         self.replica_of(partition).filter(|hosted| self.answers_from(hosted.handle()))
@@ -227,7 +235,7 @@ impl Groups {
     fn answers_from(&self, handle: &GroupHandle) -> bool {
         let topology = self.topology.load();
         let replicas = handle.id.placed_with().and_then(|partition| topology.placement.get(&partition));
-        replicas.is_some_and(|replicas| replicas.contains(&self.me)) && handle.votes()
+        replicas.is_some_and(|replicas| replicas.contains(&self.me)) && handle.votes() && handle.is_active()
     }
 
     /// Notes that a partition has a replica here from now on.

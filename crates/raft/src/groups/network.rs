@@ -26,7 +26,7 @@ use std::{
     future::Future,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -40,6 +40,8 @@ const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(120);
 pub(crate) struct Outbound {
     commit_sent: AtomicU64,
     muted_term: watch::Sender<Option<u64>>,
+    /// This node cannot write: no append leaves, of any term.
+    suspended: AtomicBool,
 }
 
 impl Outbound {
@@ -53,7 +55,14 @@ impl Outbound {
         self.muted_term.send_if_modified(|muted| std::mem::replace(muted, term) != term)
     }
 
+    pub(crate) fn suspend(&self, suspended: bool) {
+        self.suspended.store(suspended, Ordering::Relaxed);
+    }
+
     async fn may_send(&self, term: u64, within: Duration) -> bool {
+        if self.suspended.load(Ordering::Relaxed) {
+            return false;
+        }
         let is_open = |muted: &Option<u64>| *muted != Some(term);
         if is_open(&self.muted_term.borrow()) {
             return true;
@@ -156,7 +165,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let within = if rpc.entries.is_empty() { option.hard_ttl() } else { option.hard_ttl().max(APPEND_WITHIN) };
         if !self.outbound.may_send(rpc.vote.leader_id.term, within).await {
             return Err(self.failure(
-                CallError::Unreachable("no majority answers".to_owned()),
+                CallError::Unreachable("no majority answers, or this node cannot write".to_owned()),
                 RPCTypes::AppendEntries,
                 within,
             ));

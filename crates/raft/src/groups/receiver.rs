@@ -13,8 +13,9 @@ impl GroupHandle {
     /// Answers one Raft message of a peer.
     ///
     /// # Errors
-    /// A sentence for the peer's log when the message cannot be read or Raft has ended here.
+    /// A sentence for the peer's log when the message cannot be read, or Raft has ended or is suspended here.
     pub(crate) async fn receive(&self, kind: Kind, request: &[u8]) -> Result<Bytes, String> {
+        self.check_active()?;
         match kind {
             Kind::RaftAppend => answer(self.raft.append_entries(read(request)?).await),
             Kind::RaftVote => answer(self.raft.vote(read(request)?).await),
@@ -29,9 +30,14 @@ impl GroupHandle {
     /// # Errors
     /// As for [`Self::receive`].
     pub(crate) async fn receive_snapshot(&self, head: &[u8], data: Bytes) -> Result<Bytes, String> {
+        self.check_active()?;
         let head: SnapshotHead = read(head)?;
         let meta = SnapshotMeta { last_log_id: head.last_log_id, last_membership: head.last_membership };
         answer(self.raft.install_full_snapshot(head.vote, Snapshot { meta, snapshot: data.to_vec() }).await)
+    }
+
+    fn check_active(&self) -> Result<(), String> {
+        if self.is_active() { Ok(()) } else { Err("the node cannot write to its disk".to_owned()) }
     }
 }
 

@@ -38,6 +38,18 @@ pub trait Stores: Send + Sync + 'static {
 
     /// The groups of which something is kept.
     fn known(&self) -> Vec<GroupId>;
+
+    /// Whether writes succeed. Never blocks.
+    fn disk(&self) -> DiskStatus;
+}
+
+/// The state of the disk under a node's logs.
+#[derive(Clone, Debug)]
+pub struct DiskStatus {
+    /// See [`Store::health`].
+    pub failure: Option<String>,
+    /// See [`Store::oldest_write`].
+    pub oldest_write: Option<u64>,
 }
 
 /// The promise that read points rest on; see [`LogStore::saved_term`].
@@ -91,6 +103,10 @@ impl Stores for Store {
 
     fn known(&self) -> Vec<GroupId> {
         self.groups()
+    }
+
+    fn disk(&self) -> DiskStatus {
+        DiskStatus { failure: self.health().err(), oldest_write: self.oldest_write() }
     }
 }
 
@@ -182,6 +198,9 @@ pub(crate) trait StartRaft: Send + Sync + 'static {
     /// See [`Stores::known`].
     fn known_groups(&self) -> Vec<GroupId>;
 
+    /// See [`Stores::disk`].
+    fn disk_status(&self) -> DiskStatus;
+
     fn archive(&self, group: GroupId) -> Result<Arc<dyn Archive>, String>;
 
     async fn start(
@@ -198,6 +217,10 @@ pub(crate) trait StartRaft: Send + Sync + 'static {
 impl<S: Stores> StartRaft for S {
     fn known_groups(&self) -> Vec<GroupId> {
         self.known()
+    }
+
+    fn disk_status(&self) -> DiskStatus {
+        self.disk()
     }
 
     fn archive(&self, group: GroupId) -> Result<Arc<dyn Archive>, String> {

@@ -155,7 +155,7 @@ impl InboxLog for InboxClient {
     fn look_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {
         let Some(hosted) = self.groups.inbox_replica(group) else { return };
         // Before an entry of its own term is applied, a leader's state may lack what others committed.
-        if hosted.handle().leading_term() == Some(hosted.replica().position().term) {
+        if hosted.handle().is_active() && hosted.handle().leading_term() == Some(hosted.replica().position().term) {
             let now = hosted.replica().now();
             look(&hosted.replica().read().state.state, now);
         }

@@ -69,14 +69,14 @@ impl ReadPoints {
 
     async fn answer_one(&self, asker: NodeId, ask: Ask, until: Instant) -> PointAnswer {
         let Some(handle) = self.groups.handle(ask.group) else { return PointAnswer::Unavailable };
-        let Some(term) = handle.leading_term() else {
+        let Some(term) = handle.leading_term().filter(|_| handle.is_active()) else {
             return match handle.leader() {
                 Some(leader) if leader != self.groups.me() => PointAnswer::Elsewhere(leader),
                 _ => PointAnswer::Unavailable,
             };
         };
         let me = self.groups.me();
-        // Leases are renewed all the same: nobody has to hang up because a disk hangs.
+        // Leases are still renewed: a slow disk, or a hung disk of another node, disconnects no client here.
         let is_stuck = ask.group != GroupId::CLUSTER && !handle.commits();
         if is_stuck || handle.log.saved_term() != term || ask.saved_term.is_some_and(|saved| saved > term) {
             return PointAnswer::Unavailable;

@@ -150,7 +150,9 @@ pub(crate) fn saved_terms(groups: &Groups, request: &ConfirmTermRequest) -> Conf
         .iter()
         .filter_map(|ask| {
             let handle = groups.handle(GroupId(ask.group))?;
-            Some(TermOf { group: ask.group, term: handle.log.saved_term() })
+            let term = handle.log.saved_term();
+            // A node that cannot write may be stuck in an election that nobody else knows of. It must not veto the leader.
+            (handle.is_active() || term <= ask.term).then_some(TermOf { group: ask.group, term })
         })
         .collect();
     ConfirmTermReply { saved, writes: groups.format_version_max().into() }

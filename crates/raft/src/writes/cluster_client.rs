@@ -131,7 +131,7 @@ impl ClusterClient {
 
     async fn propose_here(&self, change: ClusterChange) -> Tried {
         let group = self.groups.cluster();
-        if group.handle.leading_term().is_none() {
+        if !group.handle.is_leader() {
             return match group.handle.leader() {
                 Some(leader) if leader != self.groups.me() => Tried::Elsewhere(leader),
                 _ => Tried::Unavailable,

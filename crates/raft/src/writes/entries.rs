@@ -71,7 +71,7 @@ impl Run {
 
     /// Makes one entry of what waits, as much as an entry may hold, or turns the waiters away when this node does not lead.
     fn entry(&self, waiting: &mut Vec<Waiting>) -> Option<BoxFuture<'static, ()>> {
-        if self.group.leading_term().is_none() {
+        if !self.group.is_leader() {
             let answer = match self.group.leader() {
                 Some(leader) if leader != self.group.me => ProposeAnswer::Elsewhere(leader),
                 _ => ProposeAnswer::Unavailable,

@@ -9,6 +9,7 @@ use crate::{
         writer::Shared,
     },
     raft_types::Entry,
+    writes_in_progress::WriterThread,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -94,11 +95,12 @@ impl Writer {
     }
 
     fn serve(&mut self) -> io::Result<()> {
-        let (mut commit_due, mut witness_due) = (None, None);
+        let (shared, mut commit_due, mut witness_due) = (Arc::clone(&self.shared), None, None);
         loop {
             let is_compacting = self.appender.is_compacting();
             let look = Instant::now() + if is_compacting { Duration::ZERO } else { COMPACTION_LOOK_EVERY };
             let taken = self.journal.queue.take([Some(look), commit_due, witness_due].into_iter().flatten().min());
+            let _write = shared.writes.start(WriterThread::Journal);
             let is_awaited = taken.ops.iter().any(|op| op.kind.is_awaited());
             self.staged.extend(taken.ops);
             self.shared.health.check()?;

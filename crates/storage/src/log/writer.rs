@@ -16,6 +16,7 @@ use crate::{
         witness::Witness,
     },
     metrics::Metrics,
+    writes_in_progress::{WriterThread, WritesInProgress},
 };
 use rollcall_types::GroupId;
 use sled::{
@@ -43,6 +44,7 @@ pub(crate) struct Shared {
     pub(crate) queue: Queue,
     pub(crate) health: Arc<Health>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) writes: WritesInProgress,
     pub(crate) commits: AtomicU64,
     pub(crate) purged_values: AtomicU64,
     pub(crate) config: StoreConfig,
@@ -115,9 +117,10 @@ impl Writer {
     }
 
     fn serve(&mut self, staged: &mut Staged) {
-        let mut witness_due = None;
+        let (shared, mut witness_due) = (Arc::clone(&self.shared), None);
         loop {
             let taken = self.shared.queue.take(self.wake_at(staged, witness_due));
+            let _write = shared.writes.start(WriterThread::Database);
             let idle = taken.ops.is_empty();
             let step = self.step(taken.ops, taken.closed, staged).and_then(|()| {
                 let deleted = self.purger.work(idle && !taken.closed)?;

@@ -16,7 +16,7 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use rollcall_contracts::mutants::Mutant;
-use rollcall_raft::{Archive, SavedTerm, Snapshots, Stores};
+use rollcall_raft::{Archive, DiskStatus, SavedTerm, Snapshots, Stores};
 use rollcall_storage::{Entry, EntryPayload, Kept, LogId, SnapshotMeta, TypeConfig, Vote};
 use rollcall_types::GroupId;
 use std::{
@@ -38,6 +38,8 @@ const WRITES_MAX: usize = 65_536;
 pub(crate) struct MemoryStores {
     disk: Disk,
     writer: Writer,
+    /// The number of the sync in progress; 0 if there is none.
+    sync: Arc<AtomicU64>,
     groups: Mutex<BTreeMap<GroupId, MemoryLog>>,
 }
 
@@ -46,8 +48,9 @@ impl MemoryStores {
     pub(crate) fn open(disk: Disk, journal: Journal) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let (queue, writes) = mpsc::channel(WRITES_MAX);
         let failed = Arc::new(AtomicBool::new(false));
-        let write = write_all(disk.clone(), writes, Arc::clone(&failed));
-        (MemoryStores { disk, writer: Writer { queue, failed, journal }, groups: Mutex::default() }, write)
+        let sync = Arc::new(AtomicU64::new(0));
+        let write = write_all(disk.clone(), writes, Arc::clone(&failed), Arc::clone(&sync));
+        (MemoryStores { disk, writer: Writer { queue, failed, journal }, sync, groups: Mutex::default() }, write)
     }
 
     /// Whether the disk failed under this process.
@@ -69,6 +72,11 @@ impl Stores for MemoryStores {
 
     fn known(&self) -> Vec<GroupId> {
         self.disk.groups()
+    }
+
+    fn disk(&self) -> DiskStatus {
+        let oldest_write = Some(self.sync.load(Ordering::SeqCst)).filter(|number| *number != 0);
+        DiskStatus { failure: self.writer.check().err().map(|error| error.to_string()), oldest_write }
     }
 }
 
@@ -122,7 +130,8 @@ impl Writer {
     }
 }
 
-async fn write_all(disk: Disk, mut writes: mpsc::Receiver<Write>, failed: Arc<AtomicBool>) {
+async fn write_all(disk: Disk, mut writes: mpsc::Receiver<Write>, failed: Arc<AtomicBool>, sync: Arc<AtomicU64>) {
+    let mut syncs = 0;
     while let Some(first) = writes.recv().await {
         let mut taken = vec![first];
         while let Ok(more) = writes.try_recv() {
@@ -140,7 +149,10 @@ async fn write_all(disk: Disk, mut writes: mpsc::Receiver<Write>, failed: Arc<At
         if early {
             waiting.drain(..).for_each(|done| done.complete(false));
         }
+        syncs += 1;
+        sync.store(syncs, Ordering::SeqCst);
         tokio::time::sleep(takes).await;
+        sync.store(0, Ordering::SeqCst);
         if !disk.synced() {
             failed.store(true, Ordering::SeqCst);
         }

@@ -1,7 +1,7 @@
 //! Disks that are slow, fail, or lie.
 
 use rollcall_contracts::StatusError;
-use rollcall_raft::{Ask, PointAnswer};
+use rollcall_raft::{Ask, PointAnswer, WriteFault};
 use rollcall_test_simulation::{Faults, Setting, World, ms};
 use rollcall_types::{GroupId, NodeId, PartitionId};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,9 +21,34 @@ fn a_node_whose_disk_fails_stops_serving_and_the_others_go_on() {
         assert!(world.answered(new, "after").online);
         let failure = world.replication(broken).unwrap().groups().handles().iter().find_map(|handle| handle.failure());
         assert!(failure.is_some(), "the node says what is wrong");
+        assert!(!world.replication(broken).unwrap().groups().handles().iter().any(|handle| handle.is_leader()));
         let asked = world.status(broken, "after");
         let answer = world.wait("a refusal", &asked);
         assert!(matches!(answer, Err(StatusError::NoQuorum)), "{answer:?}");
+        world.conclude();
+    }
+}
+
+#[test]
+fn a_node_whose_disk_hangs_leads_nothing_and_answers_nothing_until_the_write_ends() {
+    for (seed, leads) in [(65, true), (66, false)] {
+        let mut world = World::new(&Setting::three(seed));
+        let leader = world.elected(0, &[]);
+        let hung = if leads { leader } else { world.others(leader)[0] };
+        let fault = |world: &World| world.replication(hung).unwrap().groups().write_fault();
+        world.load(true);
+        world.disk(hung, Faults { sync_min_us: 15_000_000, sync_max_us: 15_000_000, ..Faults::default() });
+        world.run(4500);
+        assert_eq!(fault(&world), None, "it may only be slow");
+        world.until("the hang is noticed", 1500, |world| matches!(fault(world), Some(WriteFault::Stalled(_))));
+        assert!(!world.replication(hung).unwrap().groups().handles().iter().any(|handle| handle.is_leader()));
+        let new = world.elected(0, &[hung]);
+        world.claimed(new, "after");
+        let asked = world.status(hung, "after");
+        assert!(matches!(world.wait("a refusal", &asked), Err(StatusError::NoQuorum)));
+        world.disk(hung, Faults::default());
+        world.until("the write ends", 15_000, |world| fault(world).is_none());
+        assert!(world.answered(hung, "after").online);
         world.conclude();
     }
 }
@@ -36,6 +61,7 @@ fn slow_syncs_delay_and_do_not_harm() {
         let slow = 1 + round % 3;
         world.disk(slow, Faults { sync_min_us: 100_000, sync_max_us: 600_000, ..Faults::default() });
         world.run(2000);
+        assert_eq!(world.replication(slow).unwrap().groups().write_fault(), None);
         world.disk(slow, Faults::default());
         world.run(500);
     }
@@ -43,7 +69,7 @@ fn slow_syncs_delay_and_do_not_harm() {
 }
 
 #[test]
-fn while_disks_hang_nobody_answers_questions_and_leases_are_renewed_all_the_same() {
+fn while_disks_hang_briefly_nobody_answers_questions_and_leases_are_renewed_all_the_same() {
     /// Whether anybody gives a read point of the cluster group, and of a partition.
     fn given(world: &mut World) -> [bool; 2] {
         let mut given = [false; 2];

@@ -1,0 +1,55 @@
+//! Which writes the writer threads are in, so that a caller can tell a hung disk from a busy one.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// A thread that writes.
+#[derive(Clone, Copy)]
+pub(crate) enum WriterThread {
+    Database,
+    Journal,
+}
+
+/// The number of the current write of each thread; 0 while it is idle. Numbers grow over both threads.
+#[derive(Default)]
+pub(crate) struct WritesInProgress {
+    started: AtomicU64,
+    current: [AtomicU64; 2],
+}
+
+/// A write lasts until this is dropped.
+pub(crate) struct Write<'a>(&'a AtomicU64);
+
+impl WritesInProgress {
+    pub(crate) fn start(&self, thread: WriterThread) -> Write<'_> {
+        let current = &self.current[thread as usize];
+        current.store(self.started.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
+        Write(current)
+    }
+
+    pub(crate) fn oldest(&self) -> Option<u64> {
+        self.current.iter().map(|current| current.load(Ordering::Relaxed)).filter(|number| *number != 0).min()
+    }
+}
+
+impl Drop for Write<'_> {
+    fn drop(&mut self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hung_thread_shows_while_the_other_one_keeps_writing() {
+        let writes = WritesInProgress::default();
+        let hung = writes.start(WriterThread::Journal);
+        for _ in 0..3 {
+            let _other = writes.start(WriterThread::Database);
+            assert_eq!(writes.oldest(), Some(1));
+        }
+        drop(hung);
+        assert_eq!(writes.oldest(), None);
+    }
+}
