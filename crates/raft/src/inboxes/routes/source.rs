@@ -1,10 +1,11 @@
-//! Where routes and read points come from: the replica here, or the group's leader. Both are asked for until they come; those
+//! Where routes and read points come from: the replica here while it keeps up, else the group's leader. Both are asked for until they come; those
 //! who wait for them have their own bounds.
 
 use super::update::{Cursor, Update};
 use crate::{
     config::{READ_TRY, RETRY_PAUSE, UNANSWERED_PAUSE},
     groups::Groups,
+    inboxes::{leader_search::ask_leader, proposer::TurnedAway},
     payload::{self, INBOX_FORMAT_VERSION},
     reads::read_point::{Ask, PointAnswer, ReadPoints},
     wire,
@@ -40,6 +41,11 @@ impl Request {
     fn wait(&self) -> Duration {
         if self.until.is_some() { READ_TRY } else { CHANGE_WAIT }
     }
+
+    /// Whether the update ends the wait.
+    fn is_due(&self, update: &Update) -> bool {
+        !update.is_empty() || self.until.is_some_and(|until| update.changes.through >= until)
+    }
 }
 
 /// What is behind the cursor.
@@ -47,7 +53,7 @@ pub(super) async fn read(groups: &Groups, group: InboxGroup, request: Request) -
     let (id, mut pause) = (GroupId::inboxes(group), RETRY_PAUSE);
     loop {
         let reply = if groups.answering_inbox_replica(group).is_some() {
-            read_here(groups, group, &request).await.map(Reply::Update)
+            read_here_unless_stalled(groups, group, &request).await.map(Reply::Update)
         } else {
             read_at_leader(groups, id, &request).await
         };
@@ -60,8 +66,35 @@ pub(super) async fn read(groups: &Groups, group: InboxGroup, request: Request) -
     }
 }
 
+/// A stalled replica looks like an idle one, until an entry is known to exist. Then the leader is asked as well.
+async fn read_here_unless_stalled(groups: &Groups, group: InboxGroup, request: &Request) -> Option<Update> {
+    let here = read_here(groups, group, request, request.wait()).await;
+    if here.as_ref().is_some_and(|update| request.until.is_none() || request.is_due(update)) {
+        return here;
+    }
+    let try_at = |to| async move {
+        match read_at(groups, to, GroupId::inboxes(group), request).await {
+            Some(Reply::Update(update)) => Ok(update),
+            Some(Reply::Elsewhere(Some(leader))) => Err(TurnedAway::Elsewhere(leader)),
+            Some(Reply::Elsewhere(None)) | None => Err(TurnedAway::Unavailable),
+        }
+    };
+    tokio::select! {
+        biased;
+        here = read_here(groups, group, request, request.wait() + REPLY_WITHIN) => here,
+        update = Box::pin(ask_leader(groups, group, request.wait(), try_at)) => Some(update),
+    }
+}
+
 async fn read_at_leader(groups: &Groups, group: GroupId, request: &Request) -> Option<Reply> {
-    let (to, within) = (groups.whom_to_ask(group)?, request.wait() + REPLY_WITHIN);
+    read_at(groups, groups.whom_to_ask(group)?, group, request).await
+}
+
+async fn read_at(groups: &Groups, to: NodeId, group: GroupId, request: &Request) -> Option<Reply> {
+    if to == groups.me() {
+        return None;
+    }
+    let within = request.wait() + REPLY_WITHIN;
     let request = payload::encode_as(INBOX_FORMAT_VERSION, request).ok()?;
     let reply = groups.mesh().call(to, Kind::InboxRoutes as u32, group.0, 0, request.into(), within).await.ok()?;
     let reply = payload::decode_up_to(INBOX_FORMAT_VERSION, &reply).ok()?;
@@ -72,19 +105,19 @@ async fn read_at_leader(groups: &Groups, group: GroupId, request: &Request) -> O
 }
 
 /// `None` when there is no replica, or it stays behind the cursor.
-async fn read_here(groups: &Groups, group: InboxGroup, request: &Request) -> Option<Update> {
+async fn read_here(groups: &Groups, group: InboxGroup, request: &Request, wait: Duration) -> Option<Update> {
     let replica = groups.inbox_replica(group)?.replica().clone();
     let look = || {
         let applied = replica.read();
         let index = applied.index();
         (index >= request.cursor.index).then(|| Update::read(&applied.state.state, index, &request.cursor))
     };
-    let is_due =
-        |update: &Update| !update.is_empty() || request.until.is_some_and(|until| update.changes.through >= until);
-    let (mut position, deadline) = (replica.watch(), Instant::now() + request.wait());
+    let (mut position, deadline) = (replica.watch(), Instant::now() + wait);
     loop {
         let update = look();
-        if update.as_ref().is_some_and(is_due) || timeout_at(deadline, position.changed()).await.is_err() {
+        if update.as_ref().is_some_and(|update| request.is_due(update))
+            || timeout_at(deadline, position.changed()).await.is_err()
+        {
             return update;
         }
     }
@@ -94,7 +127,7 @@ pub(super) async fn answer_peer(groups: &Groups, group: InboxGroup, request: &[u
     let request = payload::decode_up_to(INBOX_FORMAT_VERSION, request).map_err(|e| e.to_string())?;
     let leader = groups.handle(GroupId::inboxes(group)).and_then(|handle| handle.leader());
     let reply = if leader == Some(groups.me()) {
-        read_here(groups, group, &request).await.map_or(Reply::Elsewhere(None), Reply::Update)
+        read_here(groups, group, &request, request.wait()).await.map_or(Reply::Elsewhere(None), Reply::Update)
     } else {
         Reply::Elsewhere(leader)
     };

@@ -134,6 +134,20 @@ async fn a_node_without_a_replica_follows_the_next_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_replica_is_stalled_gets_its_routes_from_the_leader() {
+    let cluster = four().await;
+    let stalled = super::follower(&cluster, GROUP);
+    let table = follow(stalled);
+    follow(cluster.node(4));
+    register(stalled, 0).await;
+    refuse_appends(stalled, GroupId::inboxes(GROUP));
+    for filter in ["a", "b"] {
+        assert!(soon(subscribe(cluster.node(4), filter, filter).await).await);
+        assert!(table.has(filter));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscription_waits_for_its_own_node_and_for_a_silent_one_until_it_is_retired() {
     let cluster = four().await;
     cluster
@@ -178,6 +192,8 @@ async fn a_node_catches_up_with_what_was_answered_while_it_was_counted_out() {
     retire(&cluster, behind.replication.groups().me().0).await;
     refuse_appends(behind, GroupId::inboxes(GROUP));
     assert!(soon(subscribe(ahead, "a", "a").await).await);
+    let led_by = leader(&cluster, GROUP).await;
+    led_by.treat_calls(|kind, _| (kind == Kind::InboxRoutes).then_some(Fault::Refused));
     assert!(waits(&mut routes.pending().unwrap()).await, "between two terms");
     register(behind, 1).await;
     assert!(!soon(routes.pending().unwrap()).await, "the wait is bounded");
