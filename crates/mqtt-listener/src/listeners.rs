@@ -68,6 +68,17 @@ enum Command {
 }
 
 impl MqttListeners {
+    /// Checks that the addresses are free, without accepting anybody.
+    ///
+    /// # Errors
+    /// [`StartError::Listen`] with the first address that is not.
+    pub fn check_addresses(config: &ListenerConfig) -> Result<(), StartError> {
+        for address in [config.mqtt, config.mqtts, config.ws, config.wss].into_iter().flatten() {
+            Listener::bind(address).map_err(|source| StartError::Listen { address, source })?;
+        }
+        Ok(())
+    }
+
     /// Starts the threads and opens the listeners.
     ///
     /// # Errors

@@ -41,7 +41,7 @@ pub enum StartError {
         /// What it says.
         value: String,
     },
-    /// The MQTT listeners did not open in a while.
+    /// An MQTT listener cannot be opened.
     #[error("{0}: set another address in [listeners], or stop what listens there")]
     Listen(String),
     /// The cluster counts this node no more.

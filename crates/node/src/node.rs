@@ -33,6 +33,7 @@ use rollcall_contracts::{EnhancedAuthenticator, LogLevel};
 use rollcall_forwarding::COMPARE_EVERY;
 use rollcall_http_gateway::{Addresses, Dependencies, Gateway, Probes};
 use rollcall_mesh::Mesh;
+use rollcall_mqtt_listener::MqttListeners;
 use rollcall_raft::payload;
 use rollcall_serving::{Member, ServeError, Serving};
 use rollcall_storage::{DataDirectory, Store};
@@ -107,6 +108,9 @@ impl Node {
         let mut authenticators = Authenticators::of(&config.auth)?;
         let key_sets = std::mem::take(&mut authenticators.fetched);
         let certificates = settings::certificates(&config)?;
+        // They open only with the first lease, when the node is a member already.
+        MqttListeners::check_addresses(&settings::listeners(&config, None))
+            .map_err(|error| StartError::Listen(error.to_string()))?;
 
         let (parts, for_gateway) = (Arc::default(), Arc::default());
         let readiness = Arc::new(NodeReadiness { complaint: log.complaint, parts: Arc::clone(&parts) });

@@ -37,7 +37,7 @@ const REGISTER_PAUSE: Duration = Duration::from_millis(100);
 const RETIRED_WITHIN: Duration = Duration::from_secs(1);
 /// Pause before listening sockets that did not open are tried again.
 const LISTEN_PAUSE: Duration = Duration::from_secs(1);
-/// So often they are tried at the start before the node gives up: whoever has the address may be about to end.
+/// Failed attempts in a row after which the node exits. The process that has the address may be about to exit.
 const LISTEN_TRIES: u32 = 20;
 /// Longest wait for the routes of the inbox groups before the listeners open. Presence does not need them.
 const INBOX_ROUTES_WITHIN: Duration = Duration::from_secs(1);
@@ -100,7 +100,7 @@ impl<'a> Serving<'a> {
         let quit = stop.child_token();
         let mut result = Ok(());
         let mut served = false;
-        let (mut has_listened, mut unopened) = (false, 0);
+        let mut unopened = 0;
         let leaving = async {
             standing::leave_wanted(&self.member.replication).await;
             tracing::info!("this node is to leave: its clients are asked to go elsewhere");
@@ -139,11 +139,10 @@ impl<'a> Serving<'a> {
                 let owner = Owner { node: groups.me(), incarnation };
                 tracing::info!(%incarnation, "a serving term begins");
                 self.member.broker.end_earlier_sessions(incarnation).await;
-                let end = self.term(owner, listeners, &mut has_listened, &quit).await;
+                let end = self.term(owner, listeners, &mut unopened, &quit).await;
                 self.member.quota.revoke();
                 self.member.serving.store(false, Ordering::SeqCst);
-                if let (false, Some(why)) = (has_listened, self.member.not_listening.lock().clone()) {
-                    unopened += 1;
+                if let (LeaseEnd::RanOut, Some(why)) = (&end, self.member.not_listening.lock().clone()) {
                     if unopened >= LISTEN_TRIES {
                         return Err(ServeError::Listen(why));
                     }
@@ -262,7 +261,7 @@ impl<'a> Serving<'a> {
         &self,
         owner: Owner,
         listeners: &mut dyn Listeners,
-        has_listened: &mut bool,
+        unopened: &mut u32,
         stop: &CancellationToken,
     ) -> LeaseEnd {
         self.member.replication.inbox_routes().begin(owner.incarnation);
@@ -303,7 +302,7 @@ impl<'a> Serving<'a> {
             return end;
         }
         let opened = listeners.open().await;
-        *has_listened |= opened.is_ok();
+        *unopened = if opened.is_ok() { 0 } else { *unopened + 1 };
         *self.member.not_listening.lock() = opened.clone().err();
         if let Err(error) = opened {
             tracing::error!(%error, "the mqtt listeners do not open; trying again in a new term");

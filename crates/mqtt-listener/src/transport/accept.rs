@@ -31,12 +31,17 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Opens it. Must be called within a tokio runtime.
-    pub(crate) fn open(address: SocketAddr, backlog: u32) -> io::Result<Self> {
+    /// A socket that has the address, and does not listen yet.
+    pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
-        let socket = socket.listen(backlog)?;
+        Ok(socket)
+    }
+
+    /// Opens it. Must be called within a tokio runtime.
+    pub(crate) fn open(address: SocketAddr, backlog: u32) -> io::Result<Self> {
+        let socket = Listener::bind(address)?.listen(backlog)?;
         let address = socket.local_addr()?;
         Ok(Listener { socket, address })
     }

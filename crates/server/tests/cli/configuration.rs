@@ -122,3 +122,25 @@ fn a_reader_that_goes_away_ends_the_program_without_a_panic() {
     child.wait().unwrap();
     assert!(!said.contains("panicked"), "{said}");
 }
+
+#[test]
+fn a_server_whose_port_is_taken_exits_before_it_becomes_a_member() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    let listeners = ["mqtt", "ws", "http", "admin", "mesh"];
+    for listener in listeners {
+        let folder = tempfile::tempdir().unwrap();
+        let (file, data) = (folder.path().join("a.toml"), folder.path().join("data"));
+        // Port 0 on an address of its own, so that no two listeners look alike.
+        let line = |(number, key): (usize, &str)| match key == listener {
+            true => format!("{key} = \"{address}\"\n"),
+            false => format!("{key} = \"127.0.0.{}:0\"\n", number + 2),
+        };
+        let lines: String = listeners.into_iter().enumerate().map(line).collect();
+        fs::write(&file, format!("[node]\ndata_dir = {data:?}\n[listeners]\n{lines}")).unwrap();
+        let server = run(&["server", "--config", file.to_str().unwrap()]);
+        assert_eq!(server.status.code(), Some(1), "{listener}: {server:?}");
+        assert!(complaint(&server).contains(&format!("{address}: Address already in use")), "{listener}: {server:?}");
+        assert!(!data.join("db").exists(), "{listener}");
+    }
+}
