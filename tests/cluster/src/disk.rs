@@ -13,6 +13,15 @@ const SIZE_BYTES: u64 = 256 * 1024 * 1024;
 const CUT: &str = "import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
 
+/// Inverts a file's blocks in the image. `FIBMAP` is ioctl 1, and `FIGETBSZ` is 2.
+const INVERT: &str = "import fcntl, os, struct, sys
+file, image = open(sys.argv[1], 'rb'), open(sys.argv[2], 'r+b')
+os.fsync(file.fileno())
+ask = lambda request, value: struct.unpack('I', fcntl.ioctl(file, request, struct.pack('I', value)))[0]
+size = ask(2, 0)
+for block in filter(None, [ask(1, number) for number in range(-(-len(file.read()) // size))]):
+    os.pwrite(image.fileno(), os.pread(image.fileno(), size, block * size).translate(bytes(range(255, -1, -1))), block * size)";
+
 /// A mounted file system in a file. Unmounted when dropped.
 pub struct Disk {
     image: PathBuf,
@@ -53,6 +62,12 @@ impl Disk {
         // Also after a panic: a process that waits for a frozen disk cannot be killed.
         let _thaw = Thaw(text(&self.mount));
         during();
+    }
+
+    /// Makes the disk differ from the page cache, as a failed sync does: the cache keeps the file, and the disk has its
+    /// inverse. A second call puts the disk right again.
+    pub fn invert_behind_cache(&self, file: &Path) {
+        run("python3", &["-c", INVERT, &text(file), &text(&self.image)]).expect("the file's blocks are found");
     }
 
     /// Takes all the room that is left.

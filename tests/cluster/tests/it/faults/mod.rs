@@ -1,6 +1,7 @@
-//! Nodes that die, stand still, are cut off or copied.
+//! Nodes that die, stand still, are cut off or copied, or cannot write.
 
 pub(crate) mod cut_pair;
+pub(crate) mod disks;
 pub(crate) mod failover;
 pub(crate) mod fences;
 pub(crate) mod identity;
