@@ -27,6 +27,7 @@ pub mod planner;
 mod policy;
 pub mod rebalance;
 mod restore;
+mod saved_clocks;
 mod state;
 
 pub use access::account::{Role, USERNAME_BYTES_MAX, User, UserError};
@@ -38,7 +39,7 @@ pub use access::certificates::{
 pub use access::managed::{CONDITION_TAGS_MAX, Condition, Deed, Managed, ManagedChange, NOTE_BYTES_MAX, PasswordHash};
 pub use access::scram_keys::{SCRAM_KEY_BYTES, ScramKeys};
 pub use access::{AccessState, BLOCK_RULES_MAX, TOKENS_MAX};
-pub use clock::ClusterClock;
+pub use clock::{ClockReading, ClusterClock};
 pub use command::{ClusterChange, ClusterCommand, Founding, FoundingError, FoundingMember};
 pub use format::{FIRST_ADOPTED_FORMAT, Section};
 pub use formation::{Formation, FormedCluster, FoundingPlan, Hello, KnownMember, SeedAnswer};
@@ -57,4 +58,5 @@ pub use policy::{
     RetainCondition,
 };
 pub use restore::{Restore, RestoreStep, RestoredItem};
+pub use saved_clocks::{DOWNTIME_MS_MAX, Downtime, MachineTime, SavedClocks};
 pub use state::{ClusterFacts, ClusterState, MEMBERS_MAX, POLICIES_MAX, USERS_MAX};

@@ -1,9 +1,22 @@
-//! The clocks of this machine: the one that leases and cluster time are reckoned with (the rules are in `cluster`), and
-//! the wall clock.
+//! The clocks of this machine, and a group's cluster time on top of them. The rules are in `cluster`.
 
+use crate::payload::{self, PayloadError};
+use parking_lot::{Mutex, MutexGuard};
+use rollcall_cluster::{ClockReading, ClusterClock, MachineTime};
 use rollcall_types::{BootTime, ClusterTime};
 use rustix::time::{ClockId, clock_gettime};
-use std::time::{SystemTime, UNIX_EPOCH};
+use serde::{Serialize, de::DeserializeOwned};
+use std::{
+    sync::{LazyLock, OnceLock},
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+/// Names the origin of the boot clock, which a reboot moves, and so does another time namespace.
+static BOOT_ID: LazyLock<Option<String>> = LazyLock::new(|| {
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let offsets = std::fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();
+    (!id.trim().is_empty()).then(|| id + &offsets)
+});
 
 /// Now, in milliseconds of the clock that counts suspended time, too.
 #[must_use]
@@ -17,7 +30,7 @@ pub fn boot_time() -> BootTime {
     BootTime(seconds.saturating_mul(1000).saturating_add(u64::try_from(now.tv_nsec / 1_000_000).unwrap_or(0)))
 }
 
-/// What people read. The rules take it as a hint for the first entry of a new log, and for nothing else.
+/// What people read. The rules take it as a hint for the first entry of a new log, and to estimate the downtime of a reboot.
 pub(crate) fn wall_clock() -> ClusterTime {
     #[cfg(feature = "simulation")]
     if let Some(now) = rollcall_storage::simulation::now_ms() {
@@ -25,4 +38,72 @@ pub(crate) fn wall_clock() -> ClusterTime {
     }
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     ClusterTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+pub(crate) fn machine_time() -> MachineTime {
+    MachineTime { boot_id: BOOT_ID.clone(), boot_ms: boot_time().0, wall_ms: wall_clock().0 }
+}
+
+/// Returns the term in which this node leads the group, if it does.
+type LeadingTerm = Box<dyn Fn() -> Option<u64> + Send + Sync>;
+
+/// The cluster time of one group, shared by its replica and its Raft messages.
+pub(crate) struct GroupClock {
+    clock: Mutex<ClusterClock>,
+    leading_term: OnceLock<LeadingTerm>,
+}
+
+impl Default for GroupClock {
+    fn default() -> Self {
+        let clock = ClusterClock::new(ClusterTime(0), boot_time(), wall_clock());
+        GroupClock { clock: Mutex::new(clock), leading_term: OnceLock::new() }
+    }
+}
+
+impl GroupClock {
+    /// Connects the clock to its Raft instance, once that runs.
+    pub(crate) fn follow_leadership(&self, leading_term: LeadingTerm) {
+        self.leading_term.get_or_init(|| leading_term);
+    }
+
+    pub(crate) fn now(&self) -> ClusterTime {
+        self.for_reading().at(boot_time())
+    }
+
+    pub(crate) fn reading(&self) -> ClockReading {
+        self.for_reading().reading(boot_time())
+    }
+
+    pub(crate) fn applied(&self, time: ClusterTime) {
+        self.clock.lock().applied(time, boot_time());
+    }
+
+    pub(crate) fn merge(&self, reading: ClockReading) {
+        self.clock.lock().merge(reading, boot_time());
+    }
+
+    /// Encodes a Raft message, followed by this clock's reading.
+    pub(crate) fn encode_message<T: Serialize>(&self, message: &T) -> Result<Vec<u8>, PayloadError> {
+        payload::encode_with_tail(message, Some(&self.reading()))
+    }
+
+    /// Decodes a Raft message, and merges the reading that follows it, if there is one.
+    pub(crate) fn decode_message<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, PayloadError> {
+        let (message, reading) = payload::decode_with_tail(bytes)?;
+        if let Some(reading) = reading {
+            self.merge(reading);
+        }
+        Ok(message)
+    }
+
+    /// A new leader sets the clock at its first reading, so that no command carries the time from before.
+    fn for_reading(&self) -> MutexGuard<'_, ClusterClock> {
+        let mut clock = self.clock.lock();
+        if !clock.is_synchronized()
+            && let Some(term) = MutexGuard::unlocked(&mut clock, || self.leading_term.get()?())
+        {
+            clock.lead(term, boot_time());
+        }
+        clock
+    }
 }

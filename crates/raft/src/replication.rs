@@ -90,6 +90,7 @@ impl Replication {
             tasks.spawn(housekeeping::watch_cluster_group(Arc::clone(&groups), stop.clone()));
             tasks.spawn(until(stop.clone(), leadership::check_quorums(Arc::clone(&groups))));
             tasks.spawn(until(stop.clone(), disk_watch::run(Arc::clone(&groups), Arc::clone(&store))));
+            tasks.spawn(until(stop.clone(), Arc::clone(&groups.clocks).keep_saved()));
             let hosting = Arc::new(Hosting { groups: Arc::clone(&groups), store: Arc::clone(&store), metrics });
             for partition in present_here(&groups, store.known_groups()) {
                 hosting.open(partition).await?;

@@ -1,6 +1,6 @@
 //! The data directory of a node: locked by one process, and marked with whose it is.
 //!
-//! Layout: `lock`, `header`, `starts`, `witness`, `db/` (sled), `snapshots/`; with inbox groups, `journal/` and
+//! Layout: `lock`, `header`, `starts`, `clocks`, `witness`, `db/` (sled), `snapshots/`; with inbox groups, `journal/` and
 //! `journal-witness`.
 
 use crate::{

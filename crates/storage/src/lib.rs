@@ -20,6 +20,7 @@
 #![forbid(unsafe_code)]
 
 mod atomic_file;
+mod clock_file;
 mod config;
 mod directory;
 mod envelope;
@@ -42,6 +43,7 @@ mod stored_test;
 mod timer;
 mod writes_in_progress;
 
+pub use clock_file::ClockFile;
 pub use config::StoreConfig;
 pub use directory::DataDirectory;
 pub use error::{CorruptLog, DirectoryError, SnapshotError, StoreError};

@@ -2,6 +2,7 @@
 
 use crate::{
     atomic_file,
+    clock_file::ClockFile,
     config::StoreConfig,
     directory::DataDirectory,
     error::StoreError,
@@ -130,6 +131,12 @@ impl Store {
             store.journal(&mut store.open.lock())?;
         }
         Ok(store)
+    }
+
+    /// The file for the clocks of the groups.
+    #[must_use]
+    pub fn clock_file(&self) -> ClockFile {
+        ClockFile::of(&self.directory)
     }
 
     /// The journal. The first call reads it back, or creates it.

@@ -1,7 +1,7 @@
 //! One Raft group on this node: openraft's handle, the replica it feeds, and who leads.
 
 use crate::{
-    clock::boot_time,
+    clock::{GroupClock, boot_time},
     config::{COMMIT_WAIT_MS_MAX, GroupsConfig, READ_TRY, REPLICATION_BACKOFF},
     groups::{
         network::{Network, Outbound},
@@ -36,6 +36,7 @@ pub struct GroupHandle {
     pub(crate) raft: Raft<TypeConfig, Machine>,
     pub(crate) log: Arc<dyn SavedTerm>,
     pub(crate) outbound: Arc<Outbound>,
+    pub(crate) clock: Arc<GroupClock>,
     pub(crate) violations: Violations,
     pub(crate) uncommitted: Mutex<Uncommitted>,
     /// A voter whose last acknowledgement is older than this answers late.
@@ -99,24 +100,36 @@ impl<S: Replicated> Group<S> {
         id: GroupId,
         me: NodeId,
         state: S,
+        clock: Arc<GroupClock>,
         store: &dyn StartRaft,
         mesh: &Arc<dyn PeerLinks>,
         config: &GroupsConfig,
     ) -> Result<Self, GroupError> {
-        let replica = Arc::new(Replica::new(state));
+        let replica = Arc::new(Replica::with_clock(state, Arc::clone(&clock)));
         let heartbeat = config.heartbeat_of(id);
         let late_after = READ_TRY + heartbeat.saturating_sub(config.heartbeat);
         let config = &GroupsConfig { heartbeat, ..config.clone() };
         let outbound = Arc::new(Outbound::default());
-        let network = Network { mesh: Arc::clone(mesh), me, group: id, outbound: Arc::clone(&outbound) };
+        let network = Network {
+            mesh: Arc::clone(mesh),
+            me,
+            group: id,
+            outbound: Arc::clone(&outbound),
+            clock: Arc::clone(&clock),
+        };
         let (raft, log) = store
             .start(id, me.0, raft_config(config)?, network, replica.clone())
             .await
             .map_err(|reason| GroupError::Storage { group: id, reason })?;
+        let server = raft.server_metrics();
+        clock.follow_leadership(Box::new(move || {
+            let server = server.borrow_watched();
+            (server.state == ServerState::Leader).then(|| server.vote.leader_id.term)
+        }));
         let (violations, uncommitted) = (Violations::new(id), Mutex::default());
         let activity = AtomicU8::new(Activity::Active as u8);
         let handle =
-            Arc::new(GroupHandle { id, me, raft, log, outbound, violations, uncommitted, late_after, activity });
+            Arc::new(GroupHandle { id, me, raft, log, outbound, clock, violations, uncommitted, late_after, activity });
         Ok(Group { handle, replica })
     }
 

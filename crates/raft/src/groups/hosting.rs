@@ -38,7 +38,9 @@ impl Hosting {
         }
         let state = Partition::new(partition, FEED_AT_FIRST);
         let id = GroupId::partition(partition);
-        let group = Group::start(id, groups.me(), state, &*self.store, groups.mesh(), groups.config()).await?;
+        let group =
+            Group::start(id, groups.me(), state, groups.clocks.open(id), &*self.store, groups.mesh(), groups.config())
+                .await?;
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let (proposer, run) = entries::proposer(
             Arc::clone(groups),

@@ -93,7 +93,9 @@ async fn settle(groups: &Arc<Groups>, store: &dyn StartRaft, group: InboxGroup) 
 
 async fn open(groups: &Arc<Groups>, store: &dyn StartRaft, id: InboxGroup) -> Result<(), GroupError> {
     let partitions = groups.topology().partitions;
-    let (group, messages, upkeep) = start(id, groups.me(), partitions, store, groups.mesh(), groups.config()).await?;
+    let clock = groups.clocks.open(GroupId::inboxes(id));
+    let (group, messages, upkeep) =
+        start(id, groups.me(), partitions, clock, store, groups.mesh(), groups.config()).await?;
     let (proposer, steps) = InboxProposer::new(Arc::clone(&group.handle));
     let hosted = Arc::new(HostedInboxes {
         group,

@@ -1,5 +1,6 @@
 //! All groups of this node, where the others are, and who leads them.
 
+pub(crate) mod clocks;
 pub(crate) mod disk_watch;
 pub(crate) mod group;
 pub(crate) mod hosted;
@@ -16,6 +17,7 @@ pub(crate) mod violations;
 use crate::{
     config::GroupsConfig,
     groups::{
+        clocks::Clocks,
         disk_watch::WriteFault,
         group::{Group, GroupError, GroupHandle},
         hosted::{Hosted, HostedInboxes},
@@ -58,6 +60,7 @@ pub struct Groups {
     me: NodeId,
     config: GroupsConfig,
     cluster: Group<ClusterState>,
+    pub(crate) clocks: Arc<Clocks>,
     hosted: ArcSwap<BTreeMap<PartitionId, Arc<Hosted>>>,
     inboxes: ArcSwap<BTreeMap<InboxGroup, Arc<HostedInboxes>>>,
     /// Of the cluster state; here, so that no message waits for a look at it.
@@ -92,7 +95,9 @@ impl Groups {
         connections: Arc<dyn ConnectionEnding>,
         config: GroupsConfig,
     ) -> Result<Arc<Self>, GroupError> {
-        let cluster = Group::start(GroupId::CLUSTER, me, ClusterState::default(), store, &mesh, &config).await?;
+        let clocks = Arc::new(Clocks::load(store.file_for_clocks()));
+        let clock = clocks.open(GroupId::CLUSTER);
+        let cluster = Group::start(GroupId::CLUSTER, me, ClusterState::default(), clock, store, &mesh, &config).await?;
         let partitions = (0..topology.partitions).map(PartitionId).map(GroupId::partition);
         let placed = partitions.chain(InboxGroup::all(topology.partitions).map(GroupId::inboxes));
         let hints = placed.map(|group| (group, AtomicU64::new(0))).collect();
@@ -104,6 +109,7 @@ impl Groups {
             restoring: AtomicBool::new(config.await_restore),
             config,
             cluster,
+            clocks,
             hosted: ArcSwap::default(),
             inboxes: ArcSwap::default(),
             inboxes_founded,

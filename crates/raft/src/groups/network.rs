@@ -2,8 +2,11 @@
 //!
 //! Every call is bounded: by the time openraft gives it, and entries by one of our own. The highest commit position ever sent is noted before it
 //! leaves: read points rest on it (`read_point`).
+//!
+//! Each request and reply ends with the sender's reading of the group's clock. Earlier releases ignore those bytes.
 
 use crate::{
+    clock::GroupClock,
     config::{APPEND_WITHIN, APPEND_WITHIN_PER_MIB, LINK_AWAITED, LINK_LOOK_EVERY, SNAPSHOT_RETRY_PAUSE},
     payload,
 };
@@ -77,6 +80,7 @@ pub(crate) struct Network {
     pub(crate) me: NodeId,
     pub(crate) group: GroupId,
     pub(crate) outbound: Arc<Outbound>,
+    pub(crate) clock: Arc<GroupClock>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -91,6 +95,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             // Appends of one group to one peer keep their order on the way; heartbeats may overtake.
             lane: self.group.0 + 1,
             outbound: Arc::clone(&self.outbound),
+            clock: Arc::clone(&self.clock),
         }
     }
 
@@ -108,6 +113,7 @@ pub(crate) struct PeerClient {
     group: GroupId,
     lane: u32,
     outbound: Arc<Outbound>,
+    clock: Arc<GroupClock>,
 }
 
 /// The head of a snapshot call: everything but the data.
@@ -127,14 +133,14 @@ impl PeerClient {
         what: RPCTypes,
         ttl: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
-        let bytes = payload::encode(request).map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
+        let bytes = self.clock.encode_message(request).map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
         let ttl = ttl + APPEND_WITHIN_PER_MIB * u32::try_from(bytes.len() >> 20).unwrap_or(u32::MAX);
         let answer = self
             .mesh
             .call(self.target, kind as u32, self.group.0, lane, Bytes::from(bytes), ttl)
             .await
             .map_err(|e| self.failure(e, what, ttl))?;
-        payload::decode(&answer).map_err(|e| RPCError::Network(NetworkError::new(&e)))
+        self.clock.decode_message(&answer).map_err(|e| RPCError::Network(NetworkError::new(&e)))
     }
 
     async fn reached(&self) {

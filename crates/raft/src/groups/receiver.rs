@@ -1,9 +1,6 @@
 //! openraft's messages over the mesh: the receiving side.
 
-use crate::{
-    groups::{group::GroupHandle, network::SnapshotHead},
-    payload::{self, PayloadError},
-};
+use crate::groups::{group::GroupHandle, network::SnapshotHead};
 use bytes::Bytes;
 use rollcall_proto::Kind;
 use rollcall_storage::{Snapshot, SnapshotMeta};
@@ -17,10 +14,10 @@ impl GroupHandle {
     pub(crate) async fn receive(&self, kind: Kind, request: &[u8]) -> Result<Bytes, String> {
         self.check_active()?;
         match kind {
-            Kind::RaftAppend => answer(self.raft.append_entries(read(request)?).await),
-            Kind::RaftVote => answer(self.raft.vote(read(request)?).await),
-            Kind::RaftPreVote => answer(self.raft.pre_vote(read(request)?).await),
-            Kind::RaftTransferLeader => answer(self.raft.handle_transfer_leader(read(request)?).await),
+            Kind::RaftAppend => self.answer(self.raft.append_entries(self.read(request)?).await),
+            Kind::RaftVote => self.answer(self.raft.vote(self.read(request)?).await),
+            Kind::RaftPreVote => self.answer(self.raft.pre_vote(self.read(request)?).await),
+            Kind::RaftTransferLeader => self.answer(self.raft.handle_transfer_leader(self.read(request)?).await),
             other => Err(format!("{other:?} is no message of raft")),
         }
     }
@@ -31,21 +28,21 @@ impl GroupHandle {
     /// As for [`Self::receive`].
     pub(crate) async fn receive_snapshot(&self, head: &[u8], data: Bytes) -> Result<Bytes, String> {
         self.check_active()?;
-        let head: SnapshotHead = read(head)?;
+        let head: SnapshotHead = self.read(head)?;
         let meta = SnapshotMeta { last_log_id: head.last_log_id, last_membership: head.last_membership };
-        answer(self.raft.install_full_snapshot(head.vote, Snapshot { meta, snapshot: data.to_vec() }).await)
+        self.answer(self.raft.install_full_snapshot(head.vote, Snapshot { meta, snapshot: data.to_vec() }).await)
+    }
+
+    fn read<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, String> {
+        self.clock.decode_message(bytes).map_err(|e| e.to_string())
+    }
+
+    fn answer<T: Serialize, E: std::fmt::Display>(&self, result: Result<T, E>) -> Result<Bytes, String> {
+        let value = result.map_err(|e| e.to_string())?;
+        self.clock.encode_message(&value).map(Bytes::from).map_err(|e| e.to_string())
     }
 
     fn check_active(&self) -> Result<(), String> {
         if self.is_active() { Ok(()) } else { Err("the node cannot write to its disk".to_owned()) }
     }
-}
-
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    payload::decode(bytes).map_err(|e: PayloadError| e.to_string())
-}
-
-fn answer<T: Serialize, E: std::fmt::Display>(result: Result<T, E>) -> Result<Bytes, String> {
-    let value = result.map_err(|e| e.to_string())?;
-    payload::encode(&value).map(Bytes::from).map_err(|e| e.to_string())
 }

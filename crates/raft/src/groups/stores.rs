@@ -19,7 +19,7 @@ use openraft::{
     Config, Raft, SnapshotPolicy,
     storage::{RaftLogReader as _, RaftLogStorage},
 };
-use rollcall_storage::{Entry, Kept, LogStore, SnapshotMeta, SnapshotStore, Store, TypeConfig};
+use rollcall_storage::{ClockFile, Entry, Kept, LogStore, SnapshotMeta, SnapshotStore, Store, TypeConfig};
 use rollcall_types::GroupId;
 use std::{io, ops::Range, sync::Arc};
 
@@ -38,6 +38,11 @@ pub trait Stores: Send + Sync + 'static {
 
     /// The groups of which something is kept.
     fn known(&self) -> Vec<GroupId>;
+
+    /// Where the clocks of the groups are kept across a restart, if anywhere.
+    fn clock_file(&self) -> Option<ClockFile> {
+        None
+    }
 
     /// Whether writes succeed. Never blocks.
     fn disk(&self) -> DiskStatus;
@@ -103,6 +108,10 @@ impl Stores for Store {
 
     fn known(&self) -> Vec<GroupId> {
         self.groups()
+    }
+
+    fn clock_file(&self) -> Option<ClockFile> {
+        Some(Store::clock_file(self))
     }
 
     fn disk(&self) -> DiskStatus {
@@ -198,6 +207,9 @@ pub(crate) trait StartRaft: Send + Sync + 'static {
     /// See [`Stores::known`].
     fn known_groups(&self) -> Vec<GroupId>;
 
+    /// See [`Stores::clock_file`].
+    fn file_for_clocks(&self) -> Option<ClockFile>;
+
     /// See [`Stores::disk`].
     fn disk_status(&self) -> DiskStatus;
 
@@ -217,6 +229,10 @@ pub(crate) trait StartRaft: Send + Sync + 'static {
 impl<S: Stores> StartRaft for S {
     fn known_groups(&self) -> Vec<GroupId> {
         self.known()
+    }
+
+    fn file_for_clocks(&self) -> Option<ClockFile> {
+        self.clock_file()
     }
 
     fn disk_status(&self) -> DiskStatus {

@@ -7,7 +7,7 @@ pub(crate) mod partition;
 pub(crate) mod read_guard;
 
 use crate::{
-    clock::{boot_time, wall_clock},
+    clock::{GroupClock, wall_clock},
     config::REAL_TIME_OFF_MS_MAX,
     payload::{
         self, ACCESS_FORMAT_VERSION, BACKUP_FORMAT_VERSION, CLUSTER_FORMAT_VERSION, FORMAT_VERSION,
@@ -17,12 +17,14 @@ use crate::{
 };
 use openraft::entry::RaftEntry as _;
 use parking_lot::{Mutex, RwLock};
-use rollcall_cluster::ClusterClock;
 use rollcall_storage::{Entry, EntryPayload, LogId, StoredMembership};
 use rollcall_types::{ClusterTime, LogIndex, RealTime};
 use std::{
     io,
-    sync::atomic::{AtomicI64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
 };
 use tokio::sync::watch;
 
@@ -75,7 +77,7 @@ pub trait Replicated: Sized + Send + Sync + 'static {
 pub struct Replica<S> {
     applied: RwLock<Applied<S>>,
     position: watch::Sender<Position>,
-    clock: Mutex<ClusterClock>,
+    clock: Arc<GroupClock>,
     /// Of the state; here, so that whoever asks need not wait for a look at it.
     real_time_ahead_ms: AtomicI64,
     growth: Mutex<Growth>,
@@ -128,10 +130,14 @@ pub struct Position {
 impl<S: Replicated> Replica<S> {
     /// A replica at the beginning of its log.
     pub fn new(state: S) -> Self {
-        let clock = ClusterClock::new(state.time(), boot_time(), wall_clock());
+        Self::with_clock(state, Arc::default())
+    }
+
+    pub(crate) fn with_clock(state: S, clock: Arc<GroupClock>) -> Self {
+        clock.applied(state.time());
         Replica {
             real_time_ahead_ms: AtomicI64::new(state.real_time().ahead_ms()),
-            clock: Mutex::new(clock),
+            clock,
             growth: Mutex::default(),
             applied: RwLock::new(Applied { state, last: None, membership: StoredMembership::default(), restored: 0 }),
             position: watch::Sender::new(Position::default()),
@@ -146,7 +152,7 @@ impl<S: Replicated> Replica<S> {
     /// Cluster time now, as this replica reckons it: what its leader puts into a command. Every replica keeps it up, so
     /// that whoever leads next goes on from the same time.
     pub fn now(&self) -> ClusterTime {
-        self.clock.lock().at(boot_time())
+        self.clock.now()
     }
 
     /// Real time now, as this replica estimates it.
@@ -214,7 +220,7 @@ impl<S: Replicated> AnyReplica for Replica<S> {
                 let time = applied.state.time();
                 self.real_time_ahead_ms.store(applied.state.real_time().ahead_ms(), Ordering::Relaxed);
                 drop(applied);
-                self.clock.lock().applied(time, boot_time());
+                self.clock.applied(time);
                 self.grown(bytes.as_ref().len());
                 if is_awaited { S::encode_outcome(&outcome).map_err(io::Error::other)? } else { Vec::new() }
             }
@@ -256,7 +262,7 @@ impl<S: Replicated> AnyReplica for Replica<S> {
 
     fn restore(&self, last: Option<LogId>, membership: StoredMembership, bytes: &[u8]) -> io::Result<()> {
         let state = S::decode(bytes).map_err(io::Error::other)?;
-        self.clock.lock().applied(state.time(), boot_time());
+        self.clock.applied(state.time());
         self.real_time_ahead_ms.store(state.real_time().ahead_ms(), Ordering::Relaxed);
         {
             let mut applied = self.applied.write();

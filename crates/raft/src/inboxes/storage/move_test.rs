@@ -49,7 +49,8 @@ impl Links {
         let store = Store::open(&directory, StoreConfig::default()).unwrap();
         let config = GroupsConfig { snapshot_every: 20, ..GroupsConfig::default() };
         let mesh: Arc<dyn PeerLinks> = self.clone();
-        let (group, messages, upkeep) = start(InboxGroup(0), NodeId(me), 1, &store, &mesh, &config).await.unwrap();
+        let (group, messages, upkeep) =
+            start(InboxGroup(0), NodeId(me), 1, Arc::default(), &store, &mesh, &config).await.unwrap();
         let node = Arc::new(Node { group, messages, store, upkeep: JoinSet::from_iter([upkeep]).into() });
         self.nodes.lock().insert(NodeId(me), Arc::clone(&node));
         node

@@ -1,6 +1,7 @@
 //! Starting a replica of an inbox group over its stores.
 
 use crate::{
+    clock::GroupClock,
     config::GroupsConfig,
     groups::{
         group::{Group, GroupError},
@@ -21,6 +22,7 @@ pub(crate) async fn start(
     group: InboxGroup,
     me: NodeId,
     partitions: u16,
+    clock: Arc<GroupClock>,
     store: &dyn StartRaft,
     mesh: &Arc<dyn PeerLinks>,
     config: &GroupsConfig,
@@ -29,7 +31,7 @@ pub(crate) async fn start(
     let archive = store.archive(id).map_err(|reason| GroupError::Storage { group: id, reason })?;
     let inboxes = Inboxes::default();
     *inboxes.cache.lock() = Cache::new(CACHE_BYTES / InboxGroup::all(partitions).count().max(1));
-    let group = Group::start(id, me, inboxes, store, mesh, config).await?;
+    let group = Group::start(id, me, inboxes, clock, store, mesh, config).await?;
     let messages = Arc::new(MessageStore::new(Arc::clone(&group.replica), archive));
     upkeep::release_unneeded(&messages);
     let (handle, kept, snapshot_every) = (Arc::clone(&group.handle), Arc::clone(&messages), config.snapshot_every);

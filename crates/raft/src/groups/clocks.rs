@@ -1,0 +1,125 @@
+//! The clocks of this node's groups: loaded at the start, and saved whenever one is set.
+//!
+//! A saved clock stays right while it only runs, so an idle node rarely writes, and a stop needs no last write.
+
+use crate::{
+    clock::{GroupClock, boot_time, machine_time},
+    payload,
+    replica::machine::beside,
+};
+use parking_lot::Mutex;
+use rollcall_cluster::{ClockReading, DOWNTIME_MS_MAX, Downtime, MachineTime, SavedClocks};
+use rollcall_storage::{ClockFile, sleep_coarsely};
+use rollcall_types::{ClusterTime, GroupId};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+/// How often the clocks are compared with the saved ones.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A loaded clock whose replica is not opened within this time is dropped: the replica has moved, and its clock would drift.
+const OPEN_TIMEOUT_MS: u64 = 600_000;
+
+/// The clocks of all groups that have a replica here.
+pub(crate) struct Clocks {
+    file: Option<ClockFile>,
+    started: MachineTime,
+    groups: Mutex<BTreeMap<GroupId, Slot>>,
+}
+
+enum Slot {
+    Loaded(Arc<GroupClock>),
+    Open(Weak<GroupClock>),
+}
+
+impl Clocks {
+    /// Continues the saved clocks. Without them, the time comes from the peers or the logs.
+    pub(crate) fn load(file: Option<ClockFile>) -> Clocks {
+        let saved = file.as_ref().map_or(Ok(None), read).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the file `clocks`; this node cannot tell how long it was down");
+            None
+        });
+        let started = machine_time();
+        let groups = saved.map(|saved| resume(saved, &started)).unwrap_or_default();
+        Clocks { file, started, groups: Mutex::new(groups) }
+    }
+
+    /// The clock for a replica that is being opened.
+    pub(crate) fn open(&self, group: GroupId) -> Arc<GroupClock> {
+        let mut groups = self.groups.lock();
+        let clock = match groups.remove(&group) {
+            Some(Slot::Loaded(clock)) => clock,
+            Some(Slot::Open(_)) | None => Arc::default(),
+        };
+        groups.insert(group, Slot::Open(Arc::downgrade(&clock)));
+        clock
+    }
+
+    /// Keeps the file up to date. Never ends, unless there is no file.
+    pub(crate) async fn keep_saved(self: Arc<Self>) {
+        let Some(file) = &self.file else { return };
+        let mut saved = SavedClocks { at: self.started.clone(), readings: BTreeMap::new() };
+        let mut is_failing = false;
+        loop {
+            let current = self.current();
+            if saved.is_outdated_by(&current) {
+                match write(file.clone(), &current).await {
+                    Ok(()) => (saved, is_failing) = (current, false),
+                    Err(error) if !is_failing => {
+                        tracing::warn!(%error, "cannot write the file `clocks`; retrying");
+                        is_failing = true;
+                    }
+                    Err(_) => {}
+                }
+            }
+            sleep_coarsely(CHECK_INTERVAL).await;
+        }
+    }
+
+    fn current(&self) -> SavedClocks {
+        let awaits_replicas = boot_time().0.saturating_sub(self.started.boot_ms) < OPEN_TIMEOUT_MS;
+        let mut groups = self.groups.lock();
+        groups.retain(|_, slot| awaits_replicas || matches!(slot, Slot::Open(_)));
+        let reading = |(group, slot): (&GroupId, &Slot)| {
+            let reading = match slot {
+                Slot::Loaded(clock) => clock.reading(),
+                Slot::Open(clock) => clock.upgrade()?.reading(),
+            };
+            (reading.time > ClusterTime(0)).then_some((*group, reading))
+        };
+        let readings = groups.iter().filter_map(reading).collect();
+        // Taken after the readings: a delay in between must not count twice after a restart.
+        SavedClocks { at: machine_time(), readings }
+    }
+}
+
+fn resume(saved: SavedClocks, now: &MachineTime) -> BTreeMap<GroupId, Slot> {
+    let downtime = saved.downtime(now);
+    if downtime == Downtime::Unknown {
+        tracing::warn!(
+            saved_at_ms = saved.at.wall_ms,
+            now_ms = now.wall_ms,
+            downtime_ms_max = DOWNTIME_MS_MAX,
+            "the wall clock shows an implausible downtime, which this node does not count toward expiries; check the clock"
+        );
+    }
+    let resume = |(group, reading): (GroupId, ClockReading)| {
+        let clock = GroupClock::default();
+        clock.merge(reading.after(downtime));
+        (group, Slot::Loaded(Arc::new(clock)))
+    };
+    saved.readings.into_iter().map(resume).collect()
+}
+
+fn read(file: &ClockFile) -> io::Result<Option<SavedClocks>> {
+    file.read()?.map(|bytes| payload::decode(&bytes).map_err(io::Error::other)).transpose()
+}
+
+async fn write(file: ClockFile, clocks: &SavedClocks) -> io::Result<()> {
+    let bytes = payload::encode(clocks).map_err(io::Error::other)?;
+    beside(move || file.write(&bytes)).await?
+}
