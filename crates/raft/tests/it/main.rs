@@ -1,6 +1,7 @@
 //! The presence store of real groups: claims, releases, read points, from every node and without some of them.
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
+mod clocks;
 mod cluster;
 mod inboxes;
 mod restoring;

@@ -2,6 +2,7 @@
 
 pub(crate) mod cut_pair;
 pub(crate) mod disks;
+pub(crate) mod downtime;
 pub(crate) mod failover;
 pub(crate) mod fences;
 pub(crate) mod identity;
