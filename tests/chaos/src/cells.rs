@@ -1,14 +1,18 @@
 //! The cells: each one fault, how it begins and how it heals. What does not belong here: the traffic before, during and
 //! after it, which is the same for all.
 
+use crate::backlog::Backlog;
 use crate::crash_points;
 use crate::history::{ALL_NODES, Fault, Nanos, Recorder};
+use crate::idle;
+use crate::lasting::{self, LastingFault};
 use crate::membership;
 use crate::packets;
 use crate::system::{self, SystemFault};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rollcall_test_cluster::Cluster;
+use rollcall_test_cluster::cluster::READY_WITHIN;
 use rollcall_test_cluster::{deadline, metrics};
 use std::time::{Duration, Instant};
 
@@ -34,6 +38,9 @@ pub enum Ground {
 const OTHER_LEASE_MS: &str = "15000";
 /// How often the leader stands still while a node is dead.
 const PAUSES: usize = 3;
+/// For each offline session, within the default limits: 240 MB in all.
+const BACKLOG_MESSAGES: u16 = 400;
+const BACKLOG_MESSAGE_BYTES: usize = 50_000;
 
 /// Whom a fault is aimed at.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,6 +49,21 @@ pub enum Target {
     Leader,
     /// One of the others.
     Follower,
+    /// The node that leads most inbox groups.
+    InboxLeader,
+    /// One of the others.
+    InboxFollower,
+}
+
+/// The limits of a cell, and what is queued before its fault.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Setting {
+    /// Queues that no fault can fill.
+    LongQueues,
+    /// The default limits.
+    Defaults,
+    /// The default limits, and a large backlog for offline sessions.
+    Backlog,
 }
 
 /// One kind of fault.
@@ -101,6 +123,14 @@ pub enum Kind {
     LoseMembers(Target),
     /// A fault of the machine beneath one node.
     System(Target, SystemFault),
+    /// A fault of one node that lasts ten leases, during which the others must serve.
+    Lasting(Target, LastingFault),
+    /// A node is down while the cluster is idle, returns, leads, and is stopped while expiries run.
+    IdleThenHandOver(Target),
+    /// `kill -9` of all nodes while the cluster is idle and expiries run, and again under traffic.
+    IdleThenKillAll,
+    /// Two nodes get an empty disk, one after the other.
+    ReplaceTwoDisks(Target),
 }
 
 /// A cell of the run.
@@ -110,14 +140,24 @@ pub struct Cell {
     pub name: &'static str,
     /// Its fault.
     pub kind: Kind,
+    /// Its limits and backlog.
+    pub setting: Setting,
 }
 
 const fn cell(name: &'static str, kind: Kind) -> Cell {
-    Cell { name, kind }
+    Cell { name, kind, setting: Setting::LongQueues }
+}
+
+const fn with_defaults(name: &'static str, kind: Kind) -> Cell {
+    Cell { name, kind, setting: Setting::Defaults }
+}
+
+const fn with_backlog(name: &'static str, kind: Kind) -> Cell {
+    Cell { name, kind, setting: Setting::Backlog }
 }
 
 /// All cells, those of the short run first.
-pub const CELLS: [Cell; 38] = [
+pub const CELLS: [Cell; 47] = [
     cell("kill-leader", Kind::Kill(Target::Leader)),
     cell("kill-all", Kind::KillAll),
     cell("pause-leader-2x", Kind::Pause(Target::Leader, 2.0)),
@@ -156,6 +196,15 @@ pub const CELLS: [Cell; 38] = [
     cell("kill-under-pauses", Kind::KillUnderPauses(Target::Follower)),
     cell("kill-beside-hung-disk", Kind::KillBesideHungDisk(Target::Follower)),
     cell("other-lease", Kind::IsolateWithOtherLease(Target::Follower)),
+    with_defaults("lasting-full-leader", Kind::Lasting(Target::InboxLeader, LastingFault::DiskFull)),
+    with_defaults("lasting-full-follower", Kind::Lasting(Target::InboxFollower, LastingFault::DiskFull)),
+    with_defaults("lasting-failed-disk", Kind::Lasting(Target::Leader, LastingFault::DiskFailed)),
+    with_defaults("lasting-hung-disk", Kind::Lasting(Target::InboxLeader, LastingFault::DiskHung)),
+    with_defaults("lasting-isolation", Kind::Lasting(Target::InboxLeader, LastingFault::Isolated)),
+    with_defaults("idle-hand-over", Kind::IdleThenHandOver(Target::InboxLeader)),
+    with_defaults("idle-kill-all", Kind::IdleThenKillAll),
+    with_backlog("backlog-kill-all", Kind::KillAll),
+    with_backlog("replace-two-disks", Kind::ReplaceTwoDisks(Target::InboxLeader)),
 ];
 
 /// The cell for a program that can die at its named points.
@@ -169,10 +218,27 @@ impl Cell {
     #[must_use]
     pub fn ground(&self) -> Ground {
         match self.kind {
-            Kind::PowerLoss | Kind::FailDisk(_) | Kind::KillBesideHungDisk(_) => Ground::Disks,
+            Kind::Lasting(_, LastingFault::Isolated) => Ground::Namespaces,
+            Kind::PowerLoss | Kind::FailDisk(_) | Kind::KillBesideHungDisk(_) | Kind::Lasting(..) => Ground::Disks,
             Kind::GrowAndShrink(_) | Kind::CrashPoints(_) => Ground::Loopback,
             _ => Ground::Namespaces,
         }
+    }
+
+    /// Whether the other nodes must serve while its fault lasts.
+    #[must_use]
+    pub fn is_contained(&self) -> bool {
+        matches!(self.kind, Kind::Lasting(..))
+    }
+
+    /// Creates the offline sessions that the cell needs, with their messages.
+    pub(crate) fn backlog(&self, cluster: &Cluster) -> Option<Backlog> {
+        let has_messages = self.setting == Setting::Backlog;
+        let mut backlog = (has_messages || self.is_contained()).then(|| Backlog::subscribe(cluster, "backlog"))?;
+        if has_messages {
+            backlog.queue(cluster, 0, BACKLOG_MESSAGES, BACKLOG_MESSAGE_BYTES);
+        }
+        Some(backlog)
     }
 
     /// Chooses the target, and does what must be done to it before the traffic begins.
@@ -185,6 +251,8 @@ impl Cell {
                 system::restart(cluster, target);
                 cluster.wait_node_ready(target);
             }
+            Kind::IdleThenHandOver(_) => idle::return_after_idle(cluster, target),
+            Kind::IdleThenKillAll => idle::crash_while_idle(cluster, target),
             _ => {}
         }
         target
@@ -214,13 +282,22 @@ impl Cell {
             | Kind::LimitMemory(target)
             | Kind::FailDisk(target)
             | Kind::CrashPoints(target)
+            | Kind::Lasting(target, _)
+            | Kind::IdleThenHandOver(target)
+            | Kind::ReplaceTwoDisks(target)
             | Kind::System(target, _) => match target {
                 Target::Leader => leader,
                 Target::Follower => others[random.random_range(0..others.len())],
+                Target::InboxLeader => inbox_leader(cluster),
+                Target::InboxFollower => cluster.others(inbox_leader(cluster))[random.random_range(0..others.len())],
             },
-            Kind::KillAll | Kind::Bridge | Kind::Loss(_) | Kind::Delay(..) | Kind::Rolling | Kind::PowerLoss => {
-                random.random_range(0..cluster.nodes.len())
-            }
+            Kind::KillAll
+            | Kind::IdleThenKillAll
+            | Kind::Bridge
+            | Kind::Loss(_)
+            | Kind::Delay(..)
+            | Kind::Rolling
+            | Kind::PowerLoss => random.random_range(0..cluster.nodes.len()),
         }
     }
 
@@ -232,7 +309,13 @@ impl Cell {
     }
 
     /// Lets the fault begin, last and heal, and writes it down.
-    pub fn strike(&self, cluster: &mut Cluster, target: usize, recorder: &Recorder) {
+    pub(crate) fn strike(
+        &self,
+        cluster: &mut Cluster,
+        target: usize,
+        recorder: &Recorder,
+        backlog: Option<&mut Backlog>,
+    ) {
         let from_ns = recorder.now();
         let nodes = cluster.nodes.len();
         match self.kind {
@@ -278,7 +361,7 @@ impl Cell {
                 cluster.disks[hung].frozen(|| last(FAULT));
                 cluster.nodes[target].start();
             }
-            Kind::KillAll => {
+            Kind::KillAll | Kind::IdleThenKillAll => {
                 cluster.nodes.iter_mut().for_each(rollcall_test_cluster::node::Node::kill);
                 cluster.nodes.iter_mut().for_each(rollcall_test_cluster::node::Node::start);
             }
@@ -294,6 +377,9 @@ impl Cell {
                 cluster.nodes.iter_mut().for_each(rollcall_test_cluster::node::Node::start);
             }
             Kind::System(_, fault) => system::strike(fault, cluster, target, FAULT),
+            Kind::Lasting(_, fault) => lasting::strike(fault, cluster, target, backlog.expect("offline sessions")),
+            Kind::IdleThenHandOver(_) => idle::change_leader(cluster, target),
+            Kind::ReplaceTwoDisks(_) => system::replace_two_disks(cluster, target),
             Kind::Starve(_) => system::starve(cluster, target, FAULT),
             Kind::ClockOffset(_) => system::offset_clock(cluster, target, FAULT),
             Kind::LimitMemory(_) => system::limit_memory(cluster, target, FAULT),
@@ -343,7 +429,13 @@ impl Cell {
             }
         }
         let target = match self.kind {
-            Kind::KillAll | Kind::PowerLoss | Kind::Loss(_) | Kind::Delay(..) | Kind::Rolling => ALL_NODES.to_owned(),
+            Kind::KillAll
+            | Kind::IdleThenKillAll
+            | Kind::ReplaceTwoDisks(_)
+            | Kind::PowerLoss
+            | Kind::Loss(_)
+            | Kind::Delay(..)
+            | Kind::Rolling => ALL_NODES.to_owned(),
             _ => cluster.nodes[target].name.clone(),
         };
         recorder.fault(self.line(target, from_ns, recorder.now()));
@@ -357,12 +449,32 @@ impl Cell {
                 | Kind::KillUnderPauses(_)
                 | Kind::KillBesideHungDisk(_)
                 | Kind::KillAll
+                | Kind::IdleThenKillAll
                 | Kind::PowerLoss
                 | Kind::ClockOffset(_)
                 | Kind::LoseDisk(_)
         );
-        Fault { cell: self.name.to_owned(), fault: self.name.to_owned(), target, from_ns, to_ns, killed }
+        Fault {
+            cell: self.name.to_owned(),
+            fault: self.name.to_owned(),
+            target,
+            from_ns,
+            to_ns,
+            killed,
+            contained: self.is_contained(),
+        }
     }
+}
+
+fn inbox_leader(cluster: &Cluster) -> usize {
+    deadline::until("a node leads an inbox group", READY_WITHIN, || {
+        let counts = (0..cluster.nodes.len()).map(|node| (inbox_groups_led_by(cluster, node), node));
+        counts.filter(|(count, _)| *count > 0).max().map(|(_, node)| node).ok_or_else(|| "none does".to_owned())
+    })
+}
+
+pub(crate) fn inbox_groups_led_by(cluster: &Cluster, node: usize) -> usize {
+    cluster.led_by(node).unwrap_or_default().iter().filter(|group| group.contains("inboxes")).count()
 }
 
 /// The node leads nothing any more, and that has cost no other node its lease.

@@ -37,6 +37,8 @@ pub enum Op {
     Publish,
     /// A message that arrived.
     Receive,
+    /// A new persistent session from CONNECT over SUBACK to the delivery of its own message.
+    Probe,
 }
 
 /// What came of an operation.
@@ -135,6 +137,9 @@ pub struct Fault {
     /// It began with the death of its targets.
     #[serde(default)]
     pub killed: bool,
+    /// It struck one node and lasted long: the other nodes must serve meanwhile.
+    #[serde(default)]
+    pub contained: bool,
 }
 
 impl Fault {

@@ -7,16 +7,20 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "in a harness, a failure is the failure of the run")]
 
+mod backlog;
 pub mod cells;
 pub mod check;
 mod crash_points;
 pub mod delay;
 pub mod disks;
 pub mod history;
+mod idle;
+pub mod lasting;
 pub mod membership;
 mod messengers;
 pub mod packets;
 mod persistent;
+mod probes;
 mod readers;
 pub mod run;
 mod stayers;

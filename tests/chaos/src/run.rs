@@ -1,7 +1,7 @@
 //! One cell from start to verdict: a cluster, traffic, the fault, healing, rest, the last questions, and what became of
 //! it. What does not belong here: which faults there are, and the checks.
 
-use crate::cells::{Cell, Ground, last};
+use crate::cells::{Cell, Ground, Setting, last};
 use crate::check::logged::Disk;
 use crate::check::{self, Anomaly, Bounds, Invariant};
 use crate::disks;
@@ -32,6 +32,10 @@ const ELECTION_AND_SLACK: Duration = Duration::from_secs(3);
 const MESSAGE_WITHIN: Duration = Duration::from_secs(3);
 /// From an acknowledgement to the first byte for the chosen member of a group, which is idle as a rule.
 const BEGUN_WITHIN: Duration = Duration::from_millis(100);
+/// A node notices a hung disk after five seconds. Then it gives up its lease, and its groups elect.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(12);
+/// A client may try the faulty node, and wait for it, twice.
+const SERVED_TIMEOUT: Duration = Duration::from_secs(9);
 /// More than a cell publishes: a full inbox may drop, and no check excuses that.
 const QUEUE_MESSAGES: u32 = 100_000;
 
@@ -77,6 +81,8 @@ pub fn bounds(options: &Options) -> Bounds {
         displaced_ns: nanos(ghost),
         received_ns: nanos(MESSAGE_WITHIN),
         begun_ns: nanos(BEGUN_WITHIN),
+        failover_ns: nanos(FAILOVER_TIMEOUT),
+        served_ns: nanos(SERVED_TIMEOUT),
     }
 }
 
@@ -90,7 +96,10 @@ pub fn run(
     per_second_min: u64,
     logs: &Path,
 ) -> (Vec<Operation>, Vec<Fault>, Report) {
-    let options = Options { limits: &[("client_queue_messages", QUEUE_MESSAGES)], ..Options::default() };
+    let options = match cell.setting {
+        Setting::LongQueues => Options { limits: &[("client_queue_messages", QUEUE_MESSAGES)], ..Options::default() },
+        Setting::Defaults | Setting::Backlog => Options { messages_per_second: 0, ..Options::default() },
+    };
     let recorder = Arc::new(Recorder::new(began));
     let (mut ready_ms, mut disks) = (None, BTreeMap::new());
     let whole = catch_unwind(AssertUnwindSafe(|| {
@@ -107,12 +116,16 @@ pub fn run(
     if let Err(panic) = whole {
         let what = panic.downcast_ref::<String>().cloned();
         let what = what.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default();
-        report.anomalies.push(Anomaly {
-            invariant: Invariant::MajorityServes,
-            check: "course".to_owned(),
-            key: String::new(),
-            what: what.chars().take(2_000).collect(),
-        });
+        // First, since only the first anomalies are printed and the others may follow from this one.
+        report.anomalies.insert(
+            0,
+            Anomaly {
+                invariant: Invariant::MajorityServes,
+                check: "course".to_owned(),
+                key: String::new(),
+                what: what.chars().take(2_000).collect(),
+            },
+        );
     }
     (operations, faults, report)
 }
@@ -131,18 +144,22 @@ fn course(
         Ground::Disks => Cluster::on_disks(options.clone()),
         Ground::Loopback => Cluster::start(options.clone()),
     };
+    let mut backlog = cell.backlog(&cluster);
     let target = cell.prepare(&mut cluster, &mut random);
     let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), node.addresses)).collect();
-    let workload = Workload::start(cell.name, recorder, nodes, seed);
+    let workload = Workload::start(cell.name, recorder, nodes, seed, cell.is_contained());
     let course = catch_unwind(AssertUnwindSafe(|| {
         last(BEFORE);
-        cell.strike(&mut cluster, target, recorder);
+        workload.fault_begins();
+        cell.strike(&mut cluster, target, recorder, backlog.as_mut());
         let (_, took) = deadline::timed("all nodes are ready", READY_WITHIN, || all_ready(&mut cluster));
         *ready_ms = Some(millis(took));
         last(AFTER);
         rest(cell, options, &workload, recorder, cluster.nodes.len());
     }));
     workload.finish();
+    let deliver = AssertUnwindSafe(|| backlog.iter().for_each(|backlog| backlog.assert_delivered(&cluster)));
+    let course = course.and_then(|()| catch_unwind(deliver));
     let disks = catch_unwind(AssertUnwindSafe(|| disks::read(&mut cluster)));
     for node in &cluster.nodes {
         // Kept beside the history; only a reader misses a log that cannot be copied.
@@ -196,12 +213,13 @@ fn rest(cell: &Cell, options: &Options, workload: &Workload, recorder: &Recorder
         from_ns,
         to_ns: recorder.now(),
         killed: false,
+        contained: false,
     });
 }
 
 fn measured(cell: &Cell, seed: u64, operations: &[Operation], faults: &[Fault]) -> Report {
     // Messages are apart: a cell full of them says nothing about the questions.
-    let apart = |op: Op| matches!(op, Op::HoldEnd | Op::Subscribe | Op::Publish | Op::Receive);
+    let apart = |op: Op| matches!(op, Op::HoldEnd | Op::Subscribe | Op::Publish | Op::Receive | Op::Probe);
     let answered = |line: &&Operation| line.outcome == Outcome::Ok && !apart(line.op);
     let fault = faults.iter().find(|fault| fault.fault != QUIET);
     let start = operations.first().map_or(0, |line| line.start_ns);

@@ -2,7 +2,7 @@
 //! `true` that outlasts a dead node.
 
 use crate::history::Op;
-use crate::workload::{FINISH, Holder, PING_EVERY, RUN, Shared, wait};
+use crate::workload::{FINISH, Holder, PING_EVERY, QUESTIONS_PER_KEY_MAX, RUN, Shared, wait};
 use rand::rngs::StdRng;
 
 /// One for each node that a cell begins with.
@@ -21,7 +21,7 @@ pub(crate) fn stay(shared: &Shared, worker: usize, _: StdRng) {
         held = holder.keep(present);
     }
     let others = (0..shared.node_count()).filter(|node| *node != home).cycle();
-    for node in others.take_while(|_| shared.phase() == RUN) {
+    for (node, _) in others.zip(0..QUESTIONS_PER_KEY_MAX).take_while(|_| shared.phase() == RUN) {
         shared.ask(worker, &key, node);
         wait(PING_EVERY);
     }

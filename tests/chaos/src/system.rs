@@ -2,9 +2,9 @@
 //! processor that others use; and a restart in turn. What does not belong here: the network.
 
 use crate::cells::last;
-use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::deadline::until;
 use rollcall_test_cluster::tools::run;
+use rollcall_test_cluster::{Cluster, http};
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -18,6 +18,8 @@ const DISK_BYTES: &str = "size=128m";
 const SOON: Duration = Duration::from_secs(10);
 /// A drain, with what a busy machine adds.
 const STOPS_WITHIN: Duration = Duration::from_secs(40);
+/// Copying a backlog to an empty disk, on a busy machine.
+const COPY_TIMEOUT: Duration = Duration::from_secs(120);
 /// How far ahead the clocks of a node are that starts elsewhere: more than eleven days.
 const CLOCK_OFFSET_S: u64 = 1_000_000;
 /// Memory that a limited node may take from then on.
@@ -164,12 +166,30 @@ pub fn lose_disk(cluster: &mut Cluster, target: usize) {
 /// Stops each node in turn, and waits for it to be ready again before the next.
 pub fn restart_in_turn(cluster: &mut Cluster) {
     for target in 0..cluster.nodes.len() {
-        cluster.nodes[target].terminate();
-        let ended = cluster.nodes[target].ended(STOPS_WITHIN);
-        assert!(ended.success(), "a node that is told to stop ends with success: {ended}");
+        stop(cluster, target);
         cluster.nodes[target].start();
         cluster.wait_node_ready(target);
     }
+}
+
+/// Gives two nodes an empty disk, the second as soon as `/readyz` of the first allows it.
+pub fn replace_two_disks(cluster: &mut Cluster, first: usize) {
+    for target in [first, (first + 1) % cluster.nodes.len()] {
+        stop(cluster, target);
+        lose_disk(cluster, target);
+        let admin = cluster.nodes[target].addresses.admin;
+        until("the node with the new disk is ready", COPY_TIMEOUT, || {
+            let ready = http::request(admin, "GET", "/readyz", &[])?;
+            if ready.status == 200 { Ok(()) } else { Err(ready.text()) }
+        });
+    }
+}
+
+/// SIGTERM, and waits for the exit.
+pub fn stop(cluster: &mut Cluster, target: usize) {
+    cluster.nodes[target].terminate();
+    let ended = cluster.nodes[target].ended(STOPS_WITHIN);
+    assert!(ended.success(), "a node that is told to stop ends with success: {ended}");
 }
 
 /// `kill -9`, and started again.

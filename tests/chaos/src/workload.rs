@@ -5,6 +5,7 @@
 use crate::history::{Nanos, Op, Operation, Outcome, Recorder};
 use crate::messengers::{self, LISTENERS, MEMBERS, PUBLISHERS};
 use crate::persistent;
+use crate::probes::{self, PROBERS};
 use crate::readers::read;
 use crate::stayers::{STAYERS, stay};
 use rand::rngs::StdRng;
@@ -14,7 +15,7 @@ use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, kind};
 use rollcall_test_cluster::{config::Addresses, mqtt::user_connect};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -28,7 +29,7 @@ const LAST_READER: usize = HOLDERS + READERS;
 /// fault of any node meets a connection that was held long before it.
 const STEADY: usize = 3;
 /// Questions after which readers leave a client id alone.
-const QUESTIONS_PER_KEY_MAX: u64 = 900;
+pub(crate) const QUESTIONS_PER_KEY_MAX: u64 = 900;
 const CONNACK_WITHIN: Duration = Duration::from_secs(3);
 const PINGRESP_WITHIN: Duration = Duration::from_secs(1);
 /// From one ping of a held connection to the next.
@@ -58,6 +59,7 @@ pub struct Shared {
     phase: AtomicU8,
     settled: AtomicUsize,
     connections: AtomicU64,
+    fault_began: OnceLock<Instant>,
 }
 
 /// The running workers.
@@ -69,9 +71,15 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Starts holders, readers, listeners, publishers and members of a shared group on these nodes.
+    /// Starts holders, readers, listeners, publishers and members of a shared group on these nodes, and probes if wanted.
     #[must_use]
-    pub fn start(cell: &str, recorder: &Arc<Recorder>, nodes: Vec<(String, Addresses)>, seed: u64) -> Self {
+    pub fn start(
+        cell: &str,
+        recorder: &Arc<Recorder>,
+        nodes: Vec<(String, Addresses)>,
+        seed: u64,
+        has_probes: bool,
+    ) -> Self {
         let keys = (0..HOLDERS).map(|holder| (key(cell, holder, 0), 0)).collect();
         let shared = Arc::new(Shared {
             cell: cell.to_owned(),
@@ -81,6 +89,7 @@ impl Workload {
             phase: AtomicU8::new(RUN),
             settled: AtomicUsize::new(0),
             connections: AtomicU64::new(1),
+            fault_began: OnceLock::new(),
         });
         let spawn = |worker: usize, body: Worker| {
             let shared = Arc::clone(&shared);
@@ -89,7 +98,8 @@ impl Workload {
         };
         let holders = (0..HOLDERS).map(|worker| spawn(worker, hold)).collect();
         let readers = (HOLDERS..LAST_READER).map(|worker| spawn(worker, read)).collect();
-        let roles: [(Worker, usize); 7] = [
+        let probers = if has_probes { PROBERS } else { 0 };
+        let roles: [(Worker, usize); 9] = [
             (messengers::listen, LISTENERS),
             (messengers::publish, PUBLISHERS),
             (messengers::serve, MEMBERS),
@@ -97,10 +107,17 @@ impl Workload {
             (persistent::roam, 1),
             (persistent::publish, persistent::PUBLISHERS),
             (stay, STAYERS),
+            (probes::leave, probers),
+            (probes::probe, probers),
         ];
         let bodies = roles.into_iter().flat_map(|(body, count)| std::iter::repeat_n(body, count));
         let messengers = bodies.zip(LAST_READER + 1..).map(|(body, worker)| spawn(worker, body)).collect();
         Workload { shared, holders, readers, messengers }
+    }
+
+    /// Notifies the workers that the fault begins.
+    pub fn fault_begins(&self) {
+        self.shared.fault_began.get_or_init(Instant::now);
     }
 
     /// Lets the holders come to rest, and waits until all have.
@@ -162,6 +179,11 @@ impl Shared {
 
     pub(crate) fn node_count(&self) -> usize {
         self.nodes.len()
+    }
+
+    /// The time since the fault began, if it has.
+    pub(crate) fn since_fault(&self) -> Option<Duration> {
+        self.fault_began.get().map(Instant::elapsed)
     }
 
     pub(crate) fn phase(&self) -> u8 {

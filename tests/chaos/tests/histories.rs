@@ -7,7 +7,14 @@ use rollcall_test_chaos::history::{Fault, MessageLine, Op, Operation, Outcome, Q
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-const BOUNDS: Bounds = Bounds { ghost_ns: 7_000, displaced_ns: 5_000, received_ns: 2_000, begun_ns: 100 };
+const BOUNDS: Bounds = Bounds {
+    ghost_ns: 7_000,
+    displaced_ns: 5_000,
+    received_ns: 2_000,
+    begun_ns: 100,
+    failover_ns: 10_000,
+    served_ns: 9_000,
+};
 const LIMIT: Duration = Duration::from_secs(20);
 /// All at rest from here on.
 const REST: u64 = 100_000;
@@ -105,6 +112,7 @@ fn at_rest() -> Vec<Fault> {
         from_ns: REST,
         to_ns: REST + 900,
         killed: false,
+        contained: false,
     };
     vec![quiet]
 }
@@ -491,6 +499,7 @@ fn struck(from_ns: u64, to_ns: u64) -> Vec<Fault> {
         from_ns,
         to_ns,
         killed: false,
+        contained: false,
     };
     at_rest().into_iter().chain([fault]).collect()
 }
@@ -613,4 +622,51 @@ fn persistent_sessions_that_are_not_served_are_rejected() {
     history.message(Op::Publish, "p", 5, 1, 3_500, None).persistent = true;
     assert_rejected_only(&history, "publish_unanswered");
     assert_rejected_only(&kept(1).without(|line| line.op == Op::Subscribe), "nothing_kept");
+}
+
+/// A fault of n2 that the other nodes must outlast.
+fn contained() -> Vec<Fault> {
+    let mut faults = struck(2_200, 50_000);
+    faults[1].contained = true;
+    faults
+}
+
+/// The history, with new persistent sessions that n1 and n3 serve all the time.
+fn probed(mut history: History) -> History {
+    for at in (0..50_000).step_by(1_000) {
+        history.add(Op::Probe, "probe", "n1", at, Some(at + 10));
+        history.add(Op::Probe, "probe", "n3", at, Some(at + 10));
+    }
+    history
+}
+
+#[test]
+fn a_ghost_of_a_faulty_node_is_rejected_while_the_fault_lasts() {
+    let latest = 2_200 + BOUNDS.failover_ns + BOUNDS.ghost_ns;
+    for (at, rejections) in [(latest, vec![]), (latest + 1, vec!["ghost"])] {
+        let mut history = probed(good());
+        history.connect("c", "n2", 1, 2_000, 2_100);
+        history.ended(Op::Drop, "c", "n2", 1, 2_300);
+        history.status("c", "n1", at, true, Some(8), 17);
+        assert_eq!(rejections_with(&history, &contained()), rejections);
+    }
+}
+
+#[test]
+fn a_healthy_node_that_serves_no_new_session_after_the_failover_is_rejected() {
+    for (outage, rejections) in [(2_200..20_000, vec![]), (30_000..41_000, vec!["unserved_during_fault"])] {
+        let mut history = probed(good());
+        let failing = |line: &&mut Operation| line.node == "n3" && outage.contains(&line.start_ns);
+        history.0.iter_mut().filter(failing).for_each(|line| line.outcome = Outcome::Refused);
+        assert_eq!(rejections_with(&history, &contained()), rejections);
+    }
+}
+
+#[test]
+fn a_message_that_waits_for_the_fault_to_heal_is_rejected() {
+    let mut history = probed(kept(1));
+    assert_eq!(rejections_with(&history, &contained()), [""; 0]);
+    let last = history.0.iter_mut().find(|line| is_arrival(line, 4)).unwrap();
+    (last.start_ns, last.end_ns) = (51_000, Some(51_000));
+    assert_eq!(rejections_with(&history, &contained()), ["withheld_during_fault"]);
 }

@@ -4,6 +4,7 @@
 //! What does not belong here: a clock, a process, a file. `run` feeds these functions; so can any other program.
 
 pub mod connections;
+pub mod contained;
 pub mod held;
 pub mod logged;
 pub mod messages;
@@ -68,6 +69,10 @@ pub struct Bounds {
     pub received_ns: Nanos,
     /// How long after its acknowledgement a message may still set out to the member of a group that was chosen for it.
     pub begun_ns: Nanos,
+    /// How long after the beginning of a contained fault the other nodes must have taken over.
+    pub failover_ns: Nanos,
+    /// How long a persistent session may wait for service after that, retries included.
+    pub served_ns: Nanos,
 }
 
 /// All checks over one cell, the linearizability checker apart: it runs in a process of its own.
@@ -76,12 +81,13 @@ pub fn all(operations: &[Operation], faults: &[Fault], bounds: Bounds) -> Vec<An
     let connections = connections::of(operations);
     let mut found = positions::check(operations);
     found.extend(held::false_offline(operations, &connections));
-    found.extend(held::lasting_online(operations, &connections, faults, bounds));
+    found.extend(held::lasting_online(operations, &connections, &contained::until_failover(faults, bounds), bounds));
     found.extend(held::two_alive(&connections, faults, bounds));
     found.extend(settled::check(operations, &connections, faults));
     found.extend(messages::check(operations, &connections, faults, bounds));
     found.extend(persistent::check(operations, faults));
     found.extend(shared::check(operations, &connections, faults, bounds));
+    found.extend(contained::check(operations, faults, bounds));
     found
 }
 

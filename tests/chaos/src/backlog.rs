@@ -1,0 +1,96 @@
+//! Messages queued for offline sessions, which must all be delivered after the fault. What does not belong here: faults.
+
+use rollcall_test_cluster::mqtt::properties::{SESSION_EXPIRY, interval};
+use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Packet, Version, user_connect};
+use rollcall_test_cluster::{Cluster, deadline};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Enough client ids to meet every inbox group.
+const SESSIONS: usize = 12;
+/// Unacknowledged bytes of the publisher. A larger burst could cost a healthy node its lease on a small machine.
+const WINDOW_BYTES: usize = 500_000;
+/// A failover, on a busy machine.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longer than any cell.
+pub(crate) const LONG_EXPIRY_S: u32 = 3_600;
+
+/// Offline sessions, each subscribed to the topic that is its client id.
+pub(crate) struct Backlog {
+    ids: Vec<String>,
+    /// Acknowledged messages of each.
+    messages: u16,
+}
+
+impl Backlog {
+    /// Creates the sessions, without messages.
+    pub(crate) fn subscribe(cluster: &Cluster, name: &str) -> Backlog {
+        let ids: Vec<String> = (0..SESSIONS).map(|number| format!("{name}-{number}")).collect();
+        for id in &ids {
+            subscribe_and_leave(cluster, 0, &session(id, LONG_EXPIRY_S), id);
+        }
+        Backlog { ids, messages: 0 }
+    }
+
+    /// Queues more numbered messages of this size for each session.
+    pub(crate) fn queue(&mut self, cluster: &Cluster, node: usize, messages: u16, bytes: usize) {
+        let (mut publisher, _) = connect(cluster, node, &user_connect(Version::V5, "backlog-publisher"));
+        let numbers = self.messages..self.messages + messages;
+        let mut unsent = numbers.flat_map(|number| self.ids.iter().map(move |id| (id, number))).zip(1..=u16::MAX);
+        let mut waiting = BTreeSet::new();
+        loop {
+            for ((id, number), packet_id) in unsent.by_ref().take(WINDOW_BYTES.div_ceil(bytes) - waiting.len()) {
+                let mut payload = number.to_be_bytes().to_vec();
+                payload.resize(bytes, 0);
+                publisher.send_publish(id, &payload, 1, packet_id).expect("the backlog is published");
+                waiting.insert(packet_id);
+            }
+            if waiting.is_empty() {
+                break;
+            }
+            let packet = next_packet(&mut publisher, "an acknowledgement for the backlog");
+            publisher.settle(&packet, &mut waiting);
+        }
+        self.messages += messages;
+    }
+
+    /// Every session resumes and gets all its messages in order.
+    pub(crate) fn assert_delivered(&self, cluster: &Cluster) {
+        for (id, node) in self.ids.iter().zip((0..cluster.nodes.len()).cycle()) {
+            let (mut connection, is_present) = connect(cluster, node, &session(id, LONG_EXPIRY_S));
+            assert!(is_present, "{id} has lost its session and {} messages", self.messages);
+            for number in 0..self.messages {
+                let packet = next_packet(&mut connection, &format!("message {number} of {id}"));
+                let message = packet.delivered(Version::V5).unwrap_or_else(|| panic!("{id} gets {packet:?}"));
+                assert_eq!(message.payload[..2], number.to_be_bytes(), "message {number} of {id}");
+                connection.answer(&packet).expect("the message is acknowledged");
+            }
+        }
+    }
+}
+
+/// A CONNECT that resumes or begins a persistent session.
+pub(crate) fn session(id: &str, expiry_s: u32) -> Connect {
+    Connect { clean: false, ..user_connect(Version::V5, id) }.with(&interval(SESSION_EXPIRY, expiry_s))
+}
+
+/// Connects, with retries. True if the session was present.
+pub(crate) fn connect(cluster: &Cluster, node: usize, connect: &Connect) -> (Connection, bool) {
+    let (connection, connack) = deadline::until(&format!("{} connects", connect.client_id()), REPLY_TIMEOUT, || {
+        Connection::connect(cluster.nodes[node].addresses.mqtt, connect).map_err(|refused| format!("{refused:?}"))
+    });
+    (connection, connack.session_present)
+}
+
+pub(crate) fn subscribe_and_leave(cluster: &Cluster, node: usize, client: &Connect, filter: &str) {
+    let (mut connection, _) = connect(cluster, node, client);
+    connection.subscribe_at(filter, 1).expect("a SUBACK");
+    connection.disconnect().expect("the client leaves");
+}
+
+pub(crate) fn next_packet(connection: &mut Connection, what: &str) -> Packet {
+    match connection.next(REPLY_TIMEOUT) {
+        Arrival::Packet(packet) => packet,
+        other => panic!("expected {what}, got {other:?}"),
+    }
+}

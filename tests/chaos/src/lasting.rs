@@ -1,0 +1,56 @@
+//! Faults of one node that last ten leases, so that `check::contained` can judge the other nodes meanwhile.
+
+use crate::backlog::Backlog;
+use crate::cells::last;
+use rollcall_test_cluster::Cluster;
+use std::time::{Duration, Instant};
+
+const DURATION: Duration = Duration::from_secs(30);
+/// A message that uses up the space that a node has preallocated.
+const LARGE_BYTES: usize = 500_000;
+/// With this many for each offline session, they exceed the 64 MiB that a node queues for its disk.
+const QUEUE_FILLING_MESSAGES: u16 = 12;
+
+/// What is wrong with the node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LastingFault {
+    /// No free space on its disk.
+    DiskFull,
+    /// Every access to its disk fails.
+    DiskFailed,
+    /// Every write to its disk hangs.
+    DiskHung,
+    /// It reaches its clients and no peer.
+    Isolated,
+}
+
+/// Lets the fault begin, last and heal.
+pub(crate) fn strike(fault: LastingFault, cluster: &mut Cluster, target: usize, backlog: &mut Backlog) {
+    let messages = if fault == LastingFault::DiskHung { QUEUE_FILLING_MESSAGES } else { 1 };
+    let mut endure = |cluster: &Cluster| {
+        let began = Instant::now();
+        backlog.queue(cluster, cluster.others(target)[0], messages, LARGE_BYTES);
+        last(DURATION.saturating_sub(began.elapsed()));
+    };
+    match fault {
+        LastingFault::DiskFull => {
+            cluster.disks[target].fill();
+            endure(cluster);
+            cluster.disks[target].make_room();
+        }
+        LastingFault::DiskFailed => {
+            cluster.disks[target].cut_power();
+            endure(cluster);
+            cluster.nodes[target].kill();
+            cluster.disks[target].restore_power();
+            cluster.nodes[target].start();
+        }
+        LastingFault::DiskHung => cluster.disks[target].frozen(|| endure(cluster)),
+        LastingFault::Isolated => {
+            let network = cluster.network.as_ref().expect("the cell has a network");
+            network.cut_from_peers(target);
+            endure(cluster);
+            network.heal(target);
+        }
+    }
+}
