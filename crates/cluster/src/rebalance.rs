@@ -57,15 +57,23 @@ impl<'a> Layout<'a> {
     /// The next move; `None` when nothing is left to do, or nothing can be done now.
     #[must_use]
     pub fn next_move(&self) -> Option<Move> {
-        self.clear_a_leaver()
+        self.clear_a_leaver(|_| true)
             .or_else(|| self.fill_a_gap())
             .or_else(|| self.spread_over_zones())
             .or_else(|| self.even_out())
             .or_else(|| self.even_out_leaders())
     }
 
-    fn clear_a_leaver(&self) -> Option<Move> {
-        self.placement.iter().find_map(|(partition, replicas)| {
+    /// As [`Self::next_move`], with at most `moves_max` partitions moving. A move to a member that leaves may never finish, so it
+    /// is redirected even at the limit.
+    #[must_use]
+    pub fn next_move_within(&self, moves_max: usize) -> Option<Move> {
+        self.clear_a_leaver(|partition| self.busy.contains(partition))
+            .or_else(|| if self.busy.len() < moves_max { self.next_move() } else { None })
+    }
+
+    fn clear_a_leaver(&self, among: impl Fn(&PartitionId) -> bool) -> Option<Move> {
+        self.placement.iter().filter(|(partition, _)| among(partition)).find_map(|(partition, replicas)| {
             let place = replicas.iter().position(|node| self.standing(*node).is_none_or(|s| s.must_leave))?;
             let mut next = replicas.clone();
             next.remove(place);

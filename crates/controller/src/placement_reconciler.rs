@@ -5,7 +5,7 @@
 //! left. Which move is next is decided by the pure planner.
 
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterState, planner, rebalance::Layout};
-use rollcall_raft::{GroupHandle, Replication};
+use rollcall_raft::{Ask, GroupHandle, PointAnswer, Replication};
 use rollcall_types::NodeId;
 use std::{
     collections::BTreeSet,
@@ -98,7 +98,7 @@ impl PlacementReconciler {
         if !extra.is_empty() {
             return await_change(handle, "let learners go", handle.remove_learners(&extra)).await;
         }
-        if unconfirmed && handle.configuration_is_committed() {
+        if unconfirmed && handle.configuration_is_committed() && self.still_leads(handle).await {
             let replicas = target.into_iter().collect();
             let change = match handle.id().as_inboxes() {
                 Some(group) => ClusterChange::ConfirmInboxes { group, replicas },
@@ -112,6 +112,13 @@ impl PlacementReconciler {
         if self.replication.groups().serves(preferred) {
             self.hand_over(handle, preferred).await;
         }
+    }
+
+    /// Former replicas are erased after a confirmation, so a deposed leader must not confirm its outdated voters.
+    async fn still_leads(&self, handle: &GroupHandle) -> bool {
+        let ask = Ask { group: handle.id(), saved_term: None };
+        let answers = self.replication.points().answer(self.replication.groups().me(), &[ask], LOOK_EVERY).await;
+        matches!(answers.first(), Some(PointAnswer::Point { .. }))
     }
 
     /// Gives leadership to this voter, if it can take it.
@@ -137,11 +144,17 @@ impl PlacementReconciler {
         }
         let votes = |node: &NodeId| present.iter().flatten().any(|voter| voter == node);
         let lag_max = if handle.id().as_inboxes().is_some() { INBOX_LAG_MAX } else { LAG_MAX };
-        let caught_up = |node: &NodeId| votes(node) || handle.lag_of(*node).is_some_and(|lag| lag <= lag_max);
         let me = groups.me();
-        let reached = target.iter().filter(|node| **node == me || groups.mesh().is_reached(**node)).count();
-        // A configuration left half-way is ended in any case; a new one is begun only if it can commit.
-        if present.len() == 1 && (!target.iter().all(caught_up) || reached * 2 <= target.len()) {
+        let is_reached = |node: &NodeId| *node == me || groups.mesh().is_reached(*node);
+        // The lag of a learner that has died stays small in an idle group.
+        let caught_up =
+            |node: &NodeId| votes(node) || (is_reached(node) && handle.lag_of(*node).is_some_and(|lag| lag <= lag_max));
+        let reached = target.iter().filter(|node| is_reached(node)).count();
+        if !target.iter().all(caught_up) || reached * 2 <= target.len() {
+            // A joint configuration is completed in any case, but not towards a new target that lacks the data.
+            if let [_, pending] = &present[..] {
+                await_change(handle, "change the voters", handle.set_voters(pending, true)).await;
+            }
             return false;
         }
         if !target.contains(&me) {
@@ -242,10 +255,7 @@ fn next_change(state: &ClusterState, voters: &BTreeSet<NodeId>) -> Option<Cluste
     if let Some((node, _)) = left {
         return Some(ClusterChange::RemoveMember { node: *node });
     }
-    if state.moving().len() >= MOVES_AT_ONCE {
-        return None;
-    }
-    let (partition, replicas) = Layout::of(state).next_move()?;
+    let (partition, replicas) = Layout::of(state).next_move_within(MOVES_AT_ONCE)?;
     Some(ClusterChange::SetPlacement { partition, replicas })
 }
 

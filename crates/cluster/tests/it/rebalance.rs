@@ -141,3 +141,22 @@ fn a_partition_on_its_way_is_changed_only_for_what_leaves() {
     nodes.insert(NodeId(1), Standing { must_leave: true, ..Standing::default() });
     assert!(plan(&nodes).is_some_and(|(_, set)| !set.contains(&NodeId(1)) && set.contains(&NodeId(4))));
 }
+
+#[test]
+fn moves_to_a_member_that_leaves_are_redirected_at_the_limit_and_no_other_move_begins() {
+    let mut nodes: BTreeMap<NodeId, Standing> = ids(5).into_iter().map(|node| (node, staying())).collect();
+    nodes.insert(NodeId(4), Standing { must_leave: true, ..Standing::default() });
+    let with_leaver = vec![NodeId(1), NodeId(2), NodeId(4)];
+    let mut placement: Placement = (0..3).map(|partition| (PartitionId(partition), with_leaver.clone())).collect();
+    let busy = BTreeSet::from([PartitionId(1), PartitionId(2)]);
+    let plan = |placement: &Placement, moves_max| {
+        Layout { nodes: nodes.clone(), placement, wanted: 3, busy: busy.clone() }.next_move_within(moves_max)
+    };
+    for expected in &busy {
+        let (partition, replicas) = plan(&placement, 2).unwrap();
+        assert!(partition == *expected && !replicas.contains(&NodeId(4)), "{partition}: {replicas:?}");
+        placement.insert(partition, replicas);
+    }
+    assert_eq!(plan(&placement, 2), None);
+    assert_eq!(plan(&placement, 3).unwrap().0, PartitionId(0));
+}
