@@ -13,8 +13,8 @@ use crate::{
         follower::{self, FeedSink},
     },
     groups::{
-        Groups, Topology, disk_watch, group::GroupError, hosting::Hosting, housekeeping, inbox_hosting, leadership,
-        stores::AnyStores,
+        Groups, Topology, disk_watch, erasure::Eraser, group::GroupError, hosting::Hosting, housekeeping,
+        inbox_hosting, leadership, stores::AnyStores,
     },
     inboxes::{client::InboxClient, routes::InboxRoutes},
     metrics::Metrics,
@@ -91,12 +91,14 @@ impl Replication {
             tasks.spawn(until(stop.clone(), leadership::check_quorums(Arc::clone(&groups))));
             tasks.spawn(until(stop.clone(), disk_watch::run(Arc::clone(&groups), Arc::clone(&store))));
             tasks.spawn(until(stop.clone(), Arc::clone(&groups.clocks).keep_saved()));
-            let hosting = Arc::new(Hosting { groups: Arc::clone(&groups), store: Arc::clone(&store), metrics });
+            let eraser = Eraser::new(&groups, &store, &points, |group| group.as_partition().is_some());
+            let hosting = Arc::new(Hosting { groups: Arc::clone(&groups), store: Arc::clone(&store), eraser, metrics });
             for partition in present_here(&groups, store.known_groups()) {
                 hosting.open(partition).await?;
             }
             tasks.spawn(Arc::clone(&hosting).follow(stop.clone()));
-            tasks.spawn(inbox_hosting::follow(Arc::clone(&groups), store, stop.clone()));
+            let eraser = Eraser::new(&groups, &store, &points, |group| group.as_inboxes().is_some());
+            tasks.spawn(inbox_hosting::follow(Arc::clone(&groups), store, eraser, stop.clone()));
             tasks.spawn(until(stop.clone(), inbox_hosting::report(Arc::clone(&groups))));
             let presence = Arc::new(PresenceClient::new(Arc::clone(&groups), Arc::clone(&reader)));
             let retained = Arc::new(RetainedClient::new(Arc::clone(&groups), Arc::clone(&reader)));

@@ -1,7 +1,7 @@
 //! The data directory of a node: locked by one process, and marked with whose it is.
 //!
 //! Layout: `lock`, `header`, `starts`, `clocks`, `witness`, `db/` (sled), `snapshots/`; with inbox groups, `journal/` and
-//! `journal-witness`.
+//! `journal-witness`; on a new member, `joining`.
 
 use crate::{
     atomic_file,
@@ -129,6 +129,16 @@ impl DataDirectory {
     /// # Errors
     /// When the count cannot be read or written.
     pub fn count_start(&self) -> Result<u64, DirectoryError> {
+        let (count, path) = (self.next_start()?, self.inner.path.join("starts"));
+        let written = atomic_file::replace(&path, &[format!("{count}\n").as_bytes()]);
+        written.map(|()| count).map_err(|source| DirectoryError::Io { path, source })
+    }
+
+    /// What [`Self::count_start`] will return. Blocks on the disk.
+    ///
+    /// # Errors
+    /// When the count cannot be read.
+    pub fn next_start(&self) -> Result<u64, DirectoryError> {
         let path = self.inner.path.join("starts");
         let io = |source: io::Error| DirectoryError::Io { path: path.clone(), source };
         let before = match atomic_file::read_if_there(&path).map_err(io)? {
@@ -140,9 +150,7 @@ impl DataDirectory {
                 count.ok_or_else(damaged)?
             }
         };
-        let count = before.saturating_add(1);
-        atomic_file::replace(&path, &[format!("{count}\n").as_bytes()]).map_err(io)?;
-        Ok(count)
+        Ok(before.saturating_add(1))
     }
 
     /// Distinguishes this directory on this machine, since it was switched on, from every other place: from copies, and from

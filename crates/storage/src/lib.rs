@@ -28,6 +28,7 @@ mod error;
 mod free_space;
 mod header;
 mod health;
+mod joining;
 mod journal;
 mod log;
 pub mod metrics;

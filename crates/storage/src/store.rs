@@ -1,5 +1,7 @@
 //! The store of a node: a sled database and a journal, each with a witness and a writer thread, and the groups in them.
 
+mod erase;
+
 use crate::{
     atomic_file,
     clock_file::ClockFile,
@@ -191,6 +193,7 @@ impl Store {
         let snapshots = match snapshots {
             Some(snapshots) => snapshots.clone(),
             None => {
+                self.finish_erasure(log)?;
                 let purged = log.view().extent.purged;
                 let directory = self.directory.path().join("snapshots");
                 snapshots

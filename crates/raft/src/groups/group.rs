@@ -18,7 +18,7 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use rollcall_contracts::PeerLinks;
-use rollcall_storage::TypeConfig;
+use rollcall_storage::{LogId, TypeConfig};
 use rollcall_types::{BootTime, GroupId, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,6 +39,8 @@ pub struct GroupHandle {
     pub(crate) clock: Arc<GroupClock>,
     pub(crate) violations: Violations,
     pub(crate) uncommitted: Mutex<Uncommitted>,
+    /// The last entry of an earlier replica here that was erased; see `erasure`.
+    pub(crate) last_erased: Option<LogId>,
     /// A voter whose last acknowledgement is older than this answers late.
     late_after: Duration,
     /// An [`Activity`].
@@ -117,8 +119,10 @@ impl<S: Replicated> Group<S> {
             outbound: Arc::clone(&outbound),
             clock: Arc::clone(&clock),
         };
+        let last_erased = store.last_erased_of(id).map_err(|reason| GroupError::Storage { group: id, reason })?;
+        let raft_config = openraft::Config { enable_elect: last_erased.is_none(), ..raft_config(config)? };
         let (raft, log) = store
-            .start(id, me.0, raft_config(config)?, network, replica.clone())
+            .start(id, me.0, raft_config, network, replica.clone())
             .await
             .map_err(|reason| GroupError::Storage { group: id, reason })?;
         let server = raft.server_metrics();
@@ -128,8 +132,19 @@ impl<S: Replicated> Group<S> {
         }));
         let (violations, uncommitted) = (Violations::new(id), Mutex::default());
         let activity = AtomicU8::new(Activity::Active as u8);
-        let handle =
-            Arc::new(GroupHandle { id, me, raft, log, outbound, clock, violations, uncommitted, late_after, activity });
+        let handle = Arc::new(GroupHandle {
+            id,
+            me,
+            raft,
+            log,
+            outbound,
+            clock,
+            violations,
+            uncommitted,
+            last_erased,
+            late_after,
+            activity,
+        });
         Ok(Group { handle, replica })
     }
 
@@ -158,10 +173,11 @@ impl GroupHandle {
         self.activity.load(Ordering::Relaxed) == Activity::Active as u8
     }
 
+    /// Called periodically, which also lets an erased replica campaign once it has caught up.
     pub(crate) fn set_activity(&self, activity: Activity) {
         self.activity.store(activity as u8, Ordering::Relaxed);
         self.outbound.suspend(activity != Activity::Active);
-        self.raft.runtime_config().elect(activity == Activity::Active);
+        self.raft.runtime_config().elect(activity == Activity::Active && self.may_campaign());
     }
 
     /// The term in which this node leads, by its own belief. A term that has ended never comes back, so it lasts while the disk
@@ -229,7 +245,7 @@ impl GroupHandle {
 
     /// Whether the group has been made, by whomever.
     pub async fn is_initialized(&self) -> bool {
-        self.raft.is_initialized().await.unwrap_or(false)
+        self.last_erased.is_some() || self.raft.is_initialized().await.unwrap_or(false)
     }
 
     /// Makes these nodes the group's first voters. Does nothing when the group has a log already.
@@ -238,7 +254,7 @@ impl GroupHandle {
     /// When openraft cannot.
     pub fn initialize<'a>(&'a self, voters: &'a BTreeSet<NodeId>) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            if self.raft.is_initialized().await.map_err(|e| e.to_string())? {
+            if self.last_erased.is_some() || self.raft.is_initialized().await.map_err(|e| e.to_string())? {
                 return Ok(());
             }
             let nodes: BTreeMap<u64, openraft::EmptyNode> =

@@ -1,14 +1,13 @@
 //! Which partitions have a replica on this node, as the cluster state says: opened when one is placed here, closed when
 //! the group counts this node no more.
 //!
-//! A closed replica leaves its log, vote and snapshots on disk. A vote once given must never be forgotten: a deposed
-//! leader whose configuration still names this node could otherwise win it over anew. Opened again, the replica is one
-//! that was down for a while. Who is placed where is decided by the controller.
+//! A closed replica is erased except for its vote (`erasure`). The controller decides the placement.
 
 use crate::{
     config::{FEED_AT_FIRST, HOSTING_RETRY},
     groups::{
         Groups, Topology,
+        erasure::Eraser,
         group::{Group, GroupError},
         hosted::Hosted,
         housekeeping,
@@ -26,6 +25,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub(crate) struct Hosting {
     pub(crate) groups: Arc<Groups>,
     pub(crate) store: Arc<dyn StartRaft>,
+    pub(crate) eraser: Eraser,
     pub(crate) metrics: Metrics,
 }
 
@@ -38,6 +38,7 @@ impl Hosting {
         }
         let state = Partition::new(partition, FEED_AT_FIRST);
         let id = GroupId::partition(partition);
+        self.eraser.track(id);
         let group =
             Group::start(id, groups.me(), state, groups.clocks.open(id), &*self.store, groups.mesh(), groups.config())
                 .await?;
@@ -76,6 +77,8 @@ impl Hosting {
         loop {
             watch.borrow_and_update();
             let settled = self.settle().await;
+            let Some(erased) = stop.run_until_cancelled(self.eraser.erase_moved()).await else { return };
+            let settled = settled && erased;
             let again =
                 async { if settled { std::future::pending().await } else { tokio::time::sleep(HOSTING_RETRY).await } };
             tokio::select! {

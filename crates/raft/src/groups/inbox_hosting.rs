@@ -6,6 +6,7 @@ use crate::{
     config::{HOSTING_RETRY, READ_TRY, RETRY_PAUSE},
     groups::{
         Groups,
+        erasure::Eraser,
         group::{GroupError, GroupHandle},
         hosted::HostedInboxes,
         housekeeping::Gauges,
@@ -28,7 +29,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 const INITIALIZE_AFTER: Duration = Duration::from_secs(1);
 
 /// Follows the cluster state until stopped. Somebody must own it.
-pub(crate) async fn follow(groups: Arc<Groups>, store: Arc<dyn StartRaft>, stop: CancellationToken) {
+pub(crate) async fn follow(groups: Arc<Groups>, store: Arc<dyn StartRaft>, eraser: Eraser, stop: CancellationToken) {
     let mut watch = groups.cluster().replica.watch();
     tokio::select! {
         biased;
@@ -39,11 +40,13 @@ pub(crate) async fn follow(groups: Arc<Groups>, store: Arc<dyn StartRaft>, stop:
         watch.borrow_and_update();
         let failed =
             join_all(groups.inbox_groups().map(|group| settle(&groups, &*store, group))).await.contains(&false);
+        groups.hosted_inboxes().keys().for_each(|group| eraser.track(GroupId::inboxes(*group)));
+        let Some(erased) = stop.run_until_cancelled(eraser.erase_moved()).await else { return };
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             _ = watch.changed() => {}
-            () = tokio::time::sleep(HOSTING_RETRY), if failed => {}
+            () = tokio::time::sleep(HOSTING_RETRY), if failed || !erased => {}
         }
     }
 }

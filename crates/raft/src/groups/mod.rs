@@ -2,6 +2,8 @@
 
 pub(crate) mod clocks;
 pub(crate) mod disk_watch;
+mod divergence;
+pub(crate) mod erasure;
 pub(crate) mod group;
 pub(crate) mod hosted;
 pub(crate) mod hosting;
@@ -80,6 +82,10 @@ pub struct Groups {
     pub(crate) connections: Arc<dyn ConnectionEnding>,
     /// A backup is awaited, or is being restored.
     restoring: AtomicBool,
+    /// The state here must not be trusted; the process is about to exit.
+    halted: AtomicBool,
+    /// The first group whose leader contradicted this node's replica.
+    diverged: watch::Sender<Option<GroupId>>,
 }
 
 impl Groups {
@@ -107,6 +113,8 @@ impl Groups {
             me,
             connections,
             restoring: AtomicBool::new(config.await_restore),
+            halted: AtomicBool::new(false),
+            diverged: watch::Sender::new(None),
             config,
             cluster,
             clocks,
@@ -186,7 +194,30 @@ impl Groups {
         if !self.cluster.handle.is_active() {
             return Err(StatusError::NoQuorum);
         }
-        if self.restoring.load(Ordering::SeqCst) { Err(StatusError::NotReady) } else { Ok(()) }
+        let refuses = self.restoring.load(Ordering::SeqCst) || self.halted.load(Ordering::SeqCst);
+        if refuses { Err(StatusError::NotReady) } else { Ok(()) }
+    }
+
+    /// Refuses all presence queries from now on.
+    pub fn stop_answering(&self) {
+        self.halted.store(true, Ordering::SeqCst);
+    }
+
+    /// Waits until the leader of a group turns out to lack entries that are applied here, and returns the group.
+    pub async fn until_diverged(&self) -> GroupId {
+        let mut diverged = self.diverged.subscribe();
+        loop {
+            if let Some(group) = *diverged.borrow_and_update() {
+                return group;
+            }
+            // The sender lives as long as `self`.
+            let _ = diverged.changed().await;
+        }
+    }
+
+    pub(crate) fn report_divergence(&self, group: GroupId) {
+        self.stop_answering();
+        self.diverged.send_modify(|first| *first = first.or(Some(group)));
     }
 
     /// Brings [`Self::answering`] up to date with the cluster state.

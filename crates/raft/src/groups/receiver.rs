@@ -1,9 +1,10 @@
 //! openraft's messages over the mesh: the receiving side.
 
-use crate::groups::{group::GroupHandle, network::SnapshotHead};
+use crate::groups::{divergence::contradicts, group::GroupHandle, network::SnapshotHead};
 use bytes::Bytes;
+use openraft::{async_runtime::watch::WatchReceiver as _, raft::AppendEntriesRequest};
 use rollcall_proto::Kind;
-use rollcall_storage::{Snapshot, SnapshotMeta};
+use rollcall_storage::{Snapshot, SnapshotMeta, TypeConfig};
 use serde::{Serialize, de::DeserializeOwned};
 
 impl GroupHandle {
@@ -11,14 +12,39 @@ impl GroupHandle {
     ///
     /// # Errors
     /// A sentence for the peer's log when the message cannot be read, or Raft has ended or is suspended here.
-    pub(crate) async fn receive(&self, kind: Kind, request: &[u8]) -> Result<Bytes, String> {
+    pub(crate) async fn receive(
+        &self,
+        kind: Kind,
+        request: &[u8],
+        on_divergence: impl FnOnce(),
+    ) -> Result<Bytes, String> {
         self.check_active()?;
         match kind {
-            Kind::RaftAppend => self.answer(self.raft.append_entries(self.read(request)?).await),
-            Kind::RaftVote => self.answer(self.raft.vote(self.read(request)?).await),
-            Kind::RaftPreVote => self.answer(self.raft.pre_vote(self.read(request)?).await),
+            Kind::RaftAppend => {
+                self.answer(self.raft.append_entries(self.check_leader(self.read(request)?, on_divergence)?).await)
+            }
+            Kind::RaftVote => self.answer(self.raft.vote(self.check_candidate(self.read(request)?)?).await),
+            Kind::RaftPreVote => self.answer(self.raft.pre_vote(self.check_candidate(self.read(request)?)?).await),
             Kind::RaftTransferLeader => self.answer(self.raft.handle_transfer_leader(self.read(request)?).await),
             other => Err(format!("{other:?} is no message of raft")),
+        }
+    }
+
+    /// Rejects a leader whose log contradicts what is applied here, and reports the divergence.
+    fn check_leader(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+        on_divergence: impl FnOnce(),
+    ) -> Result<AppendEntriesRequest<TypeConfig>, String> {
+        let Some(applied) = self.raft.data_metrics().borrow_watched().last_applied else { return Ok(request) };
+        let mut sent = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+        match sent.find(|id| contradicts(applied, *id)) {
+            // A deposed leader may lack what a later one has committed.
+            Some(id) if request.vote.leader_id.term >= self.saved_term() => {
+                on_divergence();
+                Err(format!("the leader's entry {id} contradicts entry {applied}, which is applied here"))
+            }
+            _ => Ok(request),
         }
     }
 

@@ -15,11 +15,12 @@ use crate::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use openraft::{
     Config, Raft, SnapshotPolicy,
     storage::{RaftLogReader as _, RaftLogStorage},
 };
-use rollcall_storage::{ClockFile, Entry, Kept, LogStore, SnapshotMeta, SnapshotStore, Store, TypeConfig};
+use rollcall_storage::{ClockFile, Entry, Kept, LogId, LogStore, SnapshotMeta, SnapshotStore, Store, TypeConfig};
 use rollcall_types::GroupId;
 use std::{io, ops::Range, sync::Arc};
 
@@ -38,6 +39,19 @@ pub trait Stores: Send + Sync + 'static {
 
     /// The groups of which something is kept.
     fn known(&self) -> Vec<GroupId>;
+
+    /// See [`Store::erase`]. By default everything is kept.
+    fn erase(&self, _group: GroupId) -> BoxFuture<'_, io::Result<bool>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
+    /// See [`Store::last_erased`].
+    ///
+    /// # Errors
+    /// A sentence, when it cannot be read.
+    fn last_erased(&self, _group: GroupId) -> Result<Option<LogId>, String> {
+        Ok(None)
+    }
 
     /// Where the clocks of the groups are kept across a restart, if anywhere.
     fn clock_file(&self) -> Option<ClockFile> {
@@ -108,6 +122,14 @@ impl Stores for Store {
 
     fn known(&self) -> Vec<GroupId> {
         self.groups()
+    }
+
+    fn erase(&self, group: GroupId) -> BoxFuture<'_, io::Result<bool>> {
+        Box::pin(Store::erase(self, group))
+    }
+
+    fn last_erased(&self, group: GroupId) -> Result<Option<LogId>, String> {
+        Store::last_erased(self, group).map_err(|e| e.to_string())
     }
 
     fn clock_file(&self) -> Option<ClockFile> {
@@ -207,6 +229,12 @@ pub(crate) trait StartRaft: Send + Sync + 'static {
     /// See [`Stores::known`].
     fn known_groups(&self) -> Vec<GroupId>;
 
+    /// See [`Stores::erase`].
+    async fn erase_group(&self, group: GroupId) -> io::Result<bool>;
+
+    /// See [`Stores::last_erased`].
+    fn last_erased_of(&self, group: GroupId) -> Result<Option<LogId>, String>;
+
     /// See [`Stores::clock_file`].
     fn file_for_clocks(&self) -> Option<ClockFile>;
 
@@ -229,6 +257,14 @@ pub(crate) trait StartRaft: Send + Sync + 'static {
 impl<S: Stores> StartRaft for S {
     fn known_groups(&self) -> Vec<GroupId> {
         self.known()
+    }
+
+    async fn erase_group(&self, group: GroupId) -> io::Result<bool> {
+        self.erase(group).await
+    }
+
+    fn last_erased_of(&self, group: GroupId) -> Result<Option<LogId>, String> {
+        self.last_erased(group)
     }
 
     fn file_for_clocks(&self) -> Option<ClockFile> {

@@ -37,7 +37,8 @@ impl Replication {
         Box::pin(async move {
             match kind {
                 Kind::RaftAppend | Kind::RaftVote | Kind::RaftPreVote | Kind::RaftTransferLeader => {
-                    self.handle(call.group)?.receive(kind, &call.payload).await
+                    let on_divergence = || self.groups.report_divergence(GroupId(call.group));
+                    self.handle(call.group)?.receive(kind, &call.payload, on_divergence).await
                 }
                 Kind::ReadPoint => {
                     let asks = wire::asks(&read::<ReadPointRequest>(call.payload)?);
@@ -117,7 +118,9 @@ impl Replication {
             }
             let hosted = self.inboxes_here(group)?;
             let _turn = self.pulls.try_acquire().map_err(|_| "other inbox groups are pulling their messages")?;
-            hosted.messages().receive_snapshot(hosted.handle(), &**self.groups.mesh(), head, data).await
+            let receiving = hosted.messages().receive_snapshot(hosted.handle(), &**self.groups.mesh(), head, data);
+            // A closed replica is erased, and must not pull messages after that.
+            hosted.stop.run_until_cancelled(receiving).await.ok_or("the replica has been closed")?
         })
     }
 

@@ -91,6 +91,19 @@ impl TestNode {
         *self.calls.1.lock() = Some(Box::new(faults));
     }
 
+    /// Erases a replica and starts the groups again. Peers do not reach them: only the test does.
+    pub(crate) async fn restart_with_erased(&self, group: GroupId) -> Arc<Replication> {
+        let groups = self.replication.groups();
+        self.mesh.shutdown().await;
+        self.replication.shutdown().await;
+        assert!(self.store.erase(group).await.unwrap());
+        let (topology, config) = (Topology::clone(&groups.topology()), groups.config().clone());
+        let store = self.store.clone().into();
+        Replication::start(groups.me(), topology, store, self.mesh.clone(), Arc::new(NoConnections), config)
+            .await
+            .unwrap()
+    }
+
     /// Ends the node as a crash would look to the others.
     pub(crate) async fn stop(&self) {
         self.mesh.shutdown().await;

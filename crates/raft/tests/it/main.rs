@@ -10,7 +10,7 @@ mod violations;
 
 use cluster::{Cluster, WITHIN, answered, claim, eventually, id};
 use openraft::{
-    raft::{AppendEntriesRequest, VoteRequest},
+    raft::{AppendEntriesRequest, VoteRequest, VoteResponse},
     vote::RaftLeaderId as _,
 };
 use rollcall_contracts::{ClaimError, PeerCall, PresenceStore as _, StatusError};
@@ -180,7 +180,7 @@ async fn a_vote_is_granted_only_after_the_saved_term_was_raised() {
             deadline_ms: 1000,
         };
         let reply = node.replication.answer_peer(Kind::RaftVote, call).await.unwrap();
-        let response: openraft::raft::VoteResponse<TypeConfig> = payload::decode(&reply).unwrap();
+        let response: VoteResponse<TypeConfig> = payload::decode(&reply).unwrap();
         if response.vote_granted {
             assert!(handle.saved_term() >= term);
             return;
@@ -220,4 +220,30 @@ async fn a_replica_that_was_away_knows_from_its_leader_how_much_it_lacks() {
     node.replication.answer_peer(Kind::RaftAppend, call).await.unwrap();
     eventually("it lacks almost all", || handle.behind().is_some_and(|behind| behind > 99_000)).await;
     assert!(handle.progress().1 < 1000, "its own log has nothing of it");
+}
+
+/// A node that missed the move still counts the erased replica as a voter.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_erased_replica_votes_only_for_a_candidate_that_has_its_last_entry() {
+    let cluster = Cluster::start(3, 1, 3).await;
+    let group = GroupId::partition(PartitionId(0));
+    let before = cluster.node(2).replication.groups().handle(group).unwrap();
+    eventually("the replica has the log", || before.progress().0 > 0).await;
+    let replication = cluster.node(2).restart_with_erased(group).await;
+    let handle = replication.groups().handle(group).unwrap();
+    assert_eq!((handle.progress(), handle.saved_term()), ((0, 0), before.saved_term()));
+    let term = handle.saved_term();
+    let grants = async |kind: Kind, last_term, last_index| {
+        let last = openraft::LogId::new(LeaderId { term: last_term, voted_for: 3 }.to_committed(), last_index);
+        let request: VoteRequest<TypeConfig> = VoteRequest::new(Vote::new(term + 1, 3), Some(last));
+        let payload = payload::encode(&request).unwrap().into();
+        let call = PeerCall { from: NodeId(3), kind: kind as u32, group: group.0, payload, deadline_ms: 1000 };
+        let reply = replication.answer_peer(kind, call).await;
+        reply.is_ok_and(|reply| payload::decode::<VoteResponse<TypeConfig>>(&reply).unwrap().vote_granted)
+    };
+    for kind in [Kind::RaftPreVote, Kind::RaftVote] {
+        assert!(!grants(kind, 0, 0).await, "{kind:?}");
+        assert!(grants(kind, term, 1_000).await, "{kind:?}");
+    }
+    replication.shutdown().await;
 }

@@ -59,7 +59,11 @@ impl Index {
             while let Some(truncated) = records.log.last_entry().filter(|last| *last.key() >= extent.end()) {
                 self.live.subtract([truncated.remove()]);
             }
-            records.purged_end = extent.purged.map_or(0, |purged| purged.index.saturating_add(1));
+            let purged_end = extent.purged.map_or(0, |purged| purged.index.saturating_add(1));
+            // Only erasing a log moves this back.
+            if std::mem::replace(&mut records.purged_end, purged_end) > purged_end {
+                self.live.subtract(std::mem::take(&mut records.archive).into_values());
+            }
             while let Some(purged) = records.log.first_entry().filter(|first| *first.key() < records.purged_end) {
                 let (index, location) = purged.remove_entry();
                 // An excerpt wins: an entry that a leader's snapshot purged may never have been committed.
@@ -86,6 +90,17 @@ impl Index {
         if let Some(records) = self.groups.get_mut(&group) {
             self.live.subtract(indexes.iter().filter_map(|index| records.archive.remove(index)));
         }
+    }
+
+    /// Releases the whole archive of a group, with the excerpts of a snapshot that was never installed.
+    pub(crate) fn release_all(&mut self, group: GroupId) {
+        if let Some(records) = self.groups.get_mut(&group) {
+            self.live.subtract(std::mem::take(&mut records.archive).into_values());
+        }
+    }
+
+    pub(crate) fn has_archive(&self, group: GroupId) -> bool {
+        self.groups.get(&group).is_some_and(|records| !records.archive.is_empty())
     }
 
     pub(crate) fn live_bytes(&self) -> u64 {

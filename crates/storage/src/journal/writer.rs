@@ -134,6 +134,9 @@ impl Writer {
         metrics.commit_bytes.record(bytes as f64);
         self.shared.commits.fetch_add(1, Ordering::Relaxed);
         for op in self.staged.drain(..) {
+            if matches!(op.kind, OpKind::Erase { .. }) {
+                self.journal.index.lock().release_all(op.group.id);
+            }
             let mut view = op.group.view();
             match &op.kind {
                 OpKind::Append { last, truncations, .. } if *truncations == view.truncations => {
@@ -172,6 +175,7 @@ impl Writer {
                 }
                 OpKind::Vote { vote, .. } => mark.vote = Some(*vote),
                 OpKind::Truncate { after, .. } => mark.extent.truncate_after(*after),
+                OpKind::Erase { .. } => mark.erase(),
                 OpKind::Purge { upto } => mark.extent.purge(*upto),
                 OpKind::Committed { committed } => mark.committed = *committed,
             }

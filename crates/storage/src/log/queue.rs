@@ -57,6 +57,10 @@ pub(crate) enum OpKind {
         excerpts: Vec<(u64, Bytes)>,
         done: Done,
     },
+    /// Removes all but the vote.
+    Erase {
+        done: Done,
+    },
     Purge {
         upto: LogId,
     },
@@ -86,9 +90,10 @@ impl Waiting {
     pub(crate) fn of(kind: OpKind) -> Option<Waiting> {
         match kind {
             OpKind::Append { done, .. } => Some(Waiting::Append(done)),
-            OpKind::Vote { done, .. } | OpKind::Truncate { done, .. } | OpKind::Excerpts { done, .. } => {
-                Some(Waiting::Other(done))
-            }
+            OpKind::Vote { done, .. }
+            | OpKind::Truncate { done, .. }
+            | OpKind::Excerpts { done, .. }
+            | OpKind::Erase { done } => Some(Waiting::Other(done)),
             OpKind::Purge { .. } | OpKind::Committed { .. } => None,
         }
     }

@@ -216,6 +216,11 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
+    /// Leaves the vote, and the revision that the witness knows.
+    pub(crate) fn erase(&mut self) {
+        (self.extent, self.committed) = (Extent::default(), None);
+    }
+
     pub(crate) fn encode(&self, group: GroupId) -> Result<Vec<u8>, String> {
         let body = postcard::to_allocvec(self).map_err(|error| error.to_string())?;
         Ok(Place { domain: "rollcall mark", at: &group.0.to_be_bytes() }.seal(&body))

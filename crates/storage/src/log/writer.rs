@@ -208,6 +208,12 @@ impl Writer {
                 mark.extent.truncate_after(after);
                 target.remove_from(mark.extent.end())?;
             }
+            OpKind::Erase { done } => {
+                staged.waiting.push(Waiting::Other(done));
+                mark.erase();
+                (written.leftover, target.purge_from, target.durable) = (None, None, None);
+                target.remove_from(0)?;
+            }
             OpKind::Excerpts { done, .. } => drop(done.send(Err(io::ErrorKind::Unsupported.into()))),
             OpKind::Purge { upto } => {
                 target.purge_from.get_or_insert(mark.extent.first);

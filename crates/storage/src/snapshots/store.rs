@@ -4,7 +4,7 @@ use crate::{
     atomic_file,
     error::{SnapshotError, disk},
     health::Health,
-    raft_types::{LogId, SnapshotMeta},
+    raft_types::{CommittedLeaderId, LogId, SnapshotMeta},
     snapshots::file,
 };
 use parking_lot::Mutex;
@@ -96,6 +96,13 @@ impl SnapshotStore {
             self.health.fail(&disk("writing a snapshot", source));
         }
         Ok(saved?)
+    }
+
+    /// Makes this handle and its clones drop every snapshot from now on: a Raft instance that has stopped may still be building
+    /// one. Blocks while one is written.
+    pub(crate) fn discard_further_saves(&self) {
+        let beyond_all = LogId::new(CommittedLeaderId::new(u64::MAX), u64::MAX);
+        *self.inner.newest.lock() = Some((Some(beyond_all), PathBuf::new()));
     }
 
     /// The newest snapshot, if there is one.

@@ -82,7 +82,7 @@ impl PeerLinks for Links {
     ) -> Result<Bytes, CallError> {
         let (node, kind) = (self.node(to)?, Kind::try_from(kind.cast_signed()).unwrap());
         if kind != Kind::InboxPull {
-            return node.group.handle.receive(kind, &request).await.map_err(CallError::Refused);
+            return node.group.handle.receive(kind, &request, || panic!("diverged")).await.map_err(CallError::Refused);
         }
         let pull: Pull = payload::decode_up_to(INBOX_FORMAT_VERSION, &request).unwrap();
         self.pulls.lock().push(pull.entries[0]);

@@ -63,7 +63,7 @@ pub(super) async fn sweep(handle: &GroupHandle, messages: &MessageStore) {
     }
 }
 
-/// Releases all that a restart has brought back. A replica that is closed at once would keep it for good.
+/// Releases all that a restart has brought back.
 pub(super) fn release_unneeded(messages: &MessageStore) {
     let mut from = 0;
     while let Some((next, _)) = release_from(messages, from) {

@@ -1,0 +1,30 @@
+//! Detects a leader that lacks entries which this node has applied.
+//!
+//! Raft rules that out, unless a majority of the replicas has lost acknowledged writes, as when their disks are rolled back. They
+//! elect a leader among themselves and write a second history. This node can neither follow it nor answer from its own.
+
+use rollcall_storage::LogId;
+
+/// Whether no log can hold both entries: terms never decrease along a log.
+pub(super) fn contradicts(applied: LogId, of_leader: LogId) -> bool {
+    let (term, applied_term) = (of_leader.leader_id.term, applied.leader_id.term);
+    (of_leader.index <= applied.index && term > applied_term)
+        || (of_leader.index >= applied.index && term < applied_term)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_storage::CommittedLeaderId;
+
+    #[test]
+    fn only_an_entry_that_cannot_share_a_log_with_the_applied_one_contradicts_it() {
+        let id = |term, index| LogId::new(CommittedLeaderId::new(term), index);
+        for (term, index) in [(2, 9), (3, 9), (3, 10), (3, 11), (4, 11)] {
+            assert!(!contradicts(id(3, 10), id(term, index)), "{term}.{index}");
+        }
+        for (term, index) in [(4, 9), (4, 10), (2, 10), (2, 11)] {
+            assert!(contradicts(id(3, 10), id(term, index)), "{term}.{index}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Frees the disk of replicas that have moved away, and keeps elections safe if one comes back.
+//!
+//! A node that missed the move still counts the erased replica as a voter. With an empty log that replica would vote for it, and
+//! two outdated voters could form a majority. So the replica votes as if it still had its last entry, and does not campaign until
+//! its new log has reached that entry.
+
+use crate::{
+    config::READ_TRY,
+    groups::{Groups, group::GroupHandle, stores::StartRaft},
+    payload::SECTIONS_FORMAT_VERSION,
+    reads::read_point::{Ask, PointAnswer, ReadPoints},
+    wire,
+};
+use openraft::{async_runtime::watch::WatchReceiver as _, raft::VoteRequest};
+use parking_lot::Mutex;
+use prost::Message as _;
+use rollcall_proto::{Kind, ReadPointReply};
+use rollcall_storage::TypeConfig;
+use rollcall_types::GroupId;
+use std::{collections::BTreeSet, sync::Arc};
+
+/// Earlier formats have no tombstones, so nothing is erased while a rollback is possible.
+const TOMBSTONE_FORMAT_VERSION: u8 = SECTIONS_FORMAT_VERSION;
+
+/// Erases closed replicas. It must run in the task that opens them, so that none is opened while it is erased.
+pub(crate) struct Eraser {
+    groups: Arc<Groups>,
+    store: Arc<dyn StartRaft>,
+    points: Arc<ReadPoints>,
+    /// The groups that may have data here.
+    stored: Mutex<BTreeSet<GroupId>>,
+}
+
+impl Eraser {
+    /// For the groups of one kind.
+    pub(crate) fn new(
+        groups: &Arc<Groups>,
+        store: &Arc<dyn StartRaft>,
+        points: &Arc<ReadPoints>,
+        is_of_kind: impl Fn(&GroupId) -> bool,
+    ) -> Self {
+        let stored = Mutex::new(store.known_groups().into_iter().filter(is_of_kind).collect());
+        Eraser { groups: Arc::clone(groups), store: Arc::clone(store), points: Arc::clone(points), stored }
+    }
+
+    /// Records that a replica is opened.
+    pub(crate) fn track(&self, group: GroupId) {
+        self.stored.lock().insert(group);
+    }
+
+    /// Erases the closed replicas that the cluster places elsewhere. Returns `false` if it must be called again.
+    pub(crate) async fn erase_moved(&self) -> bool {
+        if self.moved().is_empty() {
+            return true;
+        }
+        if !self.groups.writes(TOMBSTONE_FORMAT_VERSION) {
+            return false;
+        }
+        // After a restart the local cluster state may be older than a placement that this node has already acted on.
+        if tokio::time::timeout(2 * READ_TRY, self.catch_up()).await != Ok(Some(())) {
+            return false;
+        }
+        for group in self.moved() {
+            match self.store.erase_group(group).await {
+                Ok(true) => tracing::info!(%group, "erased the replica that has moved away"),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::warn!(%group, %error, "cannot erase the replica that has moved away; retrying");
+                    return false;
+                }
+            }
+            self.stored.lock().remove(&group);
+        }
+        true
+    }
+
+    fn moved(&self) -> Vec<GroupId> {
+        let mut stored: Vec<GroupId> = self.stored.lock().iter().copied().collect();
+        let state = &self.groups.cluster().replica.read().state;
+        stored.retain(|group| !state.hosts(*group, self.groups.me()) && self.groups.handle(*group).is_none());
+        stored
+    }
+
+    /// Waits until the local cluster state has every change that was committed before the call.
+    async fn catch_up(&self) -> Option<()> {
+        let (groups, asks) = (&self.groups, [Ask { group: GroupId::CLUSTER, saved_term: None }]);
+        let leader = groups.whom_to_ask(GroupId::CLUSTER)?;
+        let answers = if leader == groups.me() {
+            self.points.answer(leader, &asks, READ_TRY).await
+        } else {
+            let request = wire::read_point_request(&asks).encode_to_vec().into();
+            let reply = groups.mesh().call(leader, Kind::ReadPoint as u32, 0, 0, request, READ_TRY).await.ok()?;
+            wire::point_answers(&asks, &ReadPointReply::decode(reply).ok()?)
+        };
+        let PointAnswer::Point { index, .. } = *answers.first()? else { return None };
+        groups.cluster().replica.watch().wait_for(|position| position.index >= index).await.ok().map(drop)
+    }
+}
+
+impl GroupHandle {
+    /// Rejects a candidate whose log is older than the one that was erased here.
+    pub(super) fn check_candidate(&self, request: VoteRequest<TypeConfig>) -> Result<VoteRequest<TypeConfig>, String> {
+        match self.last_erased {
+            Some(last) if request.last_log_id < Some(last) => {
+                Err(format!("the candidate lacks entry {last}, which this replica had before it was erased"))
+            }
+            _ => Ok(request),
+        }
+    }
+
+    /// A replica that was erased may campaign only once its log has reached the erased one.
+    pub(super) fn may_campaign(&self) -> bool {
+        self.last_erased.is_none() || self.raft.data_metrics().borrow_watched().last_log >= self.last_erased
+    }
+}

@@ -1,0 +1,174 @@
+//! Erasing a replica that has moved away. Its vote stays, and a tombstone keeps the id of its last entry: Raft needs both to
+//! refuse an outdated candidate if the replica comes back.
+//!
+//! The tombstone is written as `erasing` beside the group's snapshots. Then the log is erased in one write, the snapshots are
+//! deleted, and the tombstone is renamed to `erased`. After a crash, the last two steps are taken before the group is opened.
+
+use super::Store;
+use crate::{
+    atomic_file,
+    envelope::Place,
+    error::StoreError,
+    log::{group::Group, log_store::LogStore, queue::OpKind, record::Extent},
+    raft_types::LogId,
+    snapshots::file,
+};
+use rollcall_types::GroupId;
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+use tokio::sync::oneshot;
+
+const ERASING: &str = "erasing";
+const ERASED: &str = "erased";
+const DOMAIN: &str = "rollcall tombstone";
+
+impl Store {
+    /// Deletes the log, snapshots and messages of a group, durably. Its Raft instance must have stopped, and [`Store::group`] must
+    /// not be called for it meanwhile. Returns `false` if there was nothing to delete.
+    ///
+    /// # Errors
+    /// When the store has failed or the file system refuses. The call may be repeated.
+    pub async fn erase(&self, id: GroupId) -> io::Result<bool> {
+        let (log, snapshots) = {
+            let mut open = self.open.lock();
+            let journal = open.journal.clone().filter(|_| id.as_inboxes().is_some());
+            let Some((group, snapshots)) = open.groups.get_mut(&id) else { return Ok(false) };
+            (LogStore { group: Arc::clone(group), shared: Arc::clone(&self.shared), journal }, snapshots.take())
+        };
+        let last = log.group.view().extent.last;
+        let has_archive = log.journal.as_ref().is_some_and(|journal| journal.index.lock().has_archive(id));
+        let tombstone = self.tombstone(id);
+        let begun = tombstone.clone();
+        let has_data = tokio::task::spawn_blocking(move || {
+            snapshots.inspect(|snapshots| snapshots.discard_further_saves());
+            let has_data = last.is_some() || has_archive || !begun.snapshots()?.is_empty();
+            if has_data {
+                begun.begin(last)?;
+            }
+            io::Result::Ok(has_data)
+        });
+        if !has_data.await?? {
+            return Ok(false);
+        }
+        log.erase().await?;
+        tokio::task::spawn_blocking(move || tombstone.finish(true)).await??;
+        Ok(true)
+    }
+
+    /// The last entry that an erased replica of the group had. Blocks on the disk.
+    ///
+    /// # Errors
+    /// When the tombstone is damaged or cannot be read.
+    pub fn last_erased(&self, group: GroupId) -> Result<Option<LogId>, StoreError> {
+        let tombstone = self.tombstone(group);
+        tombstone.read().map_err(|source| StoreError::Io { path: tombstone.directory, source })
+    }
+
+    /// Completes an erasure that was interrupted, if there is one.
+    pub(super) fn finish_erasure(&self, log: &Group) -> Result<(), StoreError> {
+        let tombstone = self.tombstone(log.id);
+        let is_log_erased = log.view().extent.last.is_none();
+        tombstone.finish(is_log_erased).map_err(|source| StoreError::Io { path: tombstone.directory, source })
+    }
+
+    fn tombstone(&self, group: GroupId) -> Tombstone {
+        Tombstone { group, directory: self.directory.path().join("snapshots").join(format!("group-{}", group.0)) }
+    }
+}
+
+impl LogStore {
+    async fn erase(&self) -> io::Result<()> {
+        let permit = self.room(0).await?;
+        let (done, waiting) = oneshot::channel();
+        {
+            let mut view = self.group.view();
+            // A refused push drops the sender, which ends the waiting.
+            if self.push(OpKind::Erase { done }, permit).is_ok() {
+                (view.extent, view.committed) = (Extent::default(), None);
+                view.cache.truncate(0);
+                view.truncations += 1;
+            }
+        }
+        self.durable(waiting).await
+    }
+}
+
+#[derive(Clone)]
+struct Tombstone {
+    group: GroupId,
+    /// That of the group's snapshots.
+    directory: PathBuf,
+}
+
+impl Tombstone {
+    fn read(&self) -> io::Result<Option<LogId>> {
+        Ok(self.read_file(ERASING)?.max(self.read_file(ERASED)?))
+    }
+
+    fn read_file(&self, name: &str) -> io::Result<Option<LogId>> {
+        let Some(sealed) = atomic_file::read_if_there(&self.directory.join(name))? else { return Ok(None) };
+        let damaged = |why| io::Error::other(format!("the file `{name}` is damaged ({why}); empty the data directory"));
+        decode(self.group, &sealed).map_err(damaged)
+    }
+
+    fn begin(&self, last: Option<LogId>) -> io::Result<()> {
+        let sealed = encode(self.group, last.max(self.read()?))?;
+        atomic_file::create_directory(&self.directory)?;
+        atomic_file::replace(&self.directory.join(ERASING), &[&sealed])
+    }
+
+    /// A log that is still there needs its snapshot.
+    fn finish(&self, is_log_erased: bool) -> io::Result<()> {
+        let erasing = self.directory.join(ERASING);
+        if !erasing.try_exists()? {
+            return Ok(());
+        }
+        if is_log_erased {
+            self.snapshots()?.iter().try_for_each(|path| atomic_file::remove_if_there(path))?;
+            atomic_file::sync_directory(&self.directory)?;
+        }
+        fs::rename(erasing, self.directory.join(ERASED))?;
+        atomic_file::sync_directory(&self.directory)
+    }
+
+    /// The snapshot files, unfinished ones included.
+    fn snapshots(&self) -> io::Result<Vec<PathBuf>> {
+        if !self.directory.try_exists()? {
+            return Ok(Vec::new());
+        }
+        let is_snapshot = |path: &Path| path.file_stem().and_then(|stem| stem.to_str()).is_some_and(file::is_file_name);
+        let mut paths = fs::read_dir(&self.directory)?.map(|item| Ok(item?.path())).collect::<io::Result<Vec<_>>>()?;
+        paths.retain(|path| is_snapshot(path));
+        Ok(paths)
+    }
+}
+
+fn encode(group: GroupId, last: Option<LogId>) -> io::Result<Vec<u8>> {
+    let body = postcard::to_allocvec(&last).map_err(io::Error::other)?;
+    Ok(Place { domain: DOMAIN, at: &group.0.to_be_bytes() }.seal(&body))
+}
+
+fn decode(group: GroupId, sealed: &[u8]) -> Result<Option<LogId>, String> {
+    let body = Place { domain: DOMAIN, at: &group.0.to_be_bytes() }.open(sealed).map_err(|error| error.to_string())?;
+    postcard::from_bytes(body).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::raft_types::CommittedLeaderId;
+
+    #[test]
+    fn a_tombstone_of_format_7_keeps_its_bytes() {
+        let (group, last) = (GroupId(300), Some(LogId::new(CommittedLeaderId::new(7), 70_000)));
+        let written = encode(group, last).unwrap();
+        let stored = rollcall_test_stored_bytes::stored_in(7, "tombstone", &[("a last entry", written.clone())]);
+        assert_eq!(stored, std::slice::from_ref(&written));
+        assert_eq!(decode(group, &written), Ok(last));
+        assert!(decode(GroupId(301), &written).is_err());
+    }
+}
