@@ -26,6 +26,7 @@ mod outcome;
 pub mod planner;
 mod policy;
 pub mod rebalance;
+mod redundancy;
 mod restore;
 mod saved_clocks;
 mod state;
@@ -57,6 +58,7 @@ pub use policy::{
     DEFAULT_POLICY, DecidedBy, Decision, Effect, Network, OwnRules, Policy, PolicyError, RESERVED_TOPICS, Request,
     RetainCondition,
 };
+pub use redundancy::MissingRedundancy;
 pub use restore::{Restore, RestoreStep, RestoredItem};
 pub use saved_clocks::{DOWNTIME_MS_MAX, Downtime, MachineTime, SavedClocks};
 pub use state::{ClusterFacts, ClusterState, MEMBERS_MAX, POLICIES_MAX, USERS_MAX};

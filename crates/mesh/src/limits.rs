@@ -65,7 +65,7 @@ pub(crate) const ADDRESSES_PER_DIAL_MAX: usize = 8;
 /// First pause after a failed dial.
 pub(crate) const BACKOFF_FIRST: Duration = Duration::from_millis(10);
 /// Longest pause between dials.
-pub(crate) const BACKOFF_MAX: Duration = Duration::from_millis(500);
+pub const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// A peer that cannot be reached is a line of the log this often.
 pub(crate) const NO_LINK_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A link that held this long starts the pauses anew.

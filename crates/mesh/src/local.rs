@@ -30,6 +30,15 @@ pub(crate) struct Identity {
     pub(crate) cluster_id: String,
 }
 
+/// A member of another cluster with this node's cluster name and secret has dialled this address as one of its members.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ForeignDial {
+    /// The id of the caller's cluster.
+    pub cluster_id: String,
+    /// When it dialled.
+    pub at: Instant,
+}
+
 /// This node's side of the mesh.
 pub(crate) struct Local {
     pub(crate) name: NodeName,
@@ -42,6 +51,7 @@ pub(crate) struct Local {
     pub(crate) hello: Arc<dyn HelloSource>,
     pub(crate) snapshot_room: Arc<Semaphore>,
     pub(crate) identity: watch::Sender<Option<Identity>>,
+    pub(crate) foreign_dial: watch::Sender<Option<ForeignDial>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) tasks: TaskTracker,
     pub(crate) ended: CancellationToken,
@@ -73,6 +83,7 @@ impl Local {
             hello: parts.hello,
             snapshot_room: Arc::new(Semaphore::new(SNAPSHOTS_AT_ONCE_MAX)),
             identity: watch::Sender::new(None),
+            foreign_dial: watch::Sender::new(None),
             metrics: Arc::new(Metrics::new()),
             tasks: TaskTracker::new(),
             ended: CancellationToken::new(),

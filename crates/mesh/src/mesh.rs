@@ -5,7 +5,7 @@ use crate::{
     join,
     limits::{CALL_DEADLINE_MAX, SHUTDOWN_WAIT},
     links::{link::Answer, outbound, table::Links},
-    local::{Dependencies, HelloSource, Identity, Local},
+    local::{Dependencies, ForeignDial, HelloSource, Identity, Local},
     relay::{choice, next_hops::NextHop},
     snapshot::{self, Outgoing},
     transport::{dial, listen, secret::Secret},
@@ -239,6 +239,12 @@ impl Mesh {
     #[must_use]
     pub fn connected_watch(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.links.connected.subscribe()
+    }
+
+    /// The latest dial by a member of a cluster that this node does not belong to, or not yet.
+    #[must_use]
+    pub fn foreign_dials(&self) -> watch::Receiver<Option<ForeignDial>> {
+        self.links.local.foreign_dial.subscribe()
     }
 
     /// The peers that calls have a way to, as they change.

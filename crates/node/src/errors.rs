@@ -62,6 +62,21 @@ pub enum StartError {
          acknowledged is missing in it; empty data_dir, and this node joins again under its name"
     )]
     OldDirectory,
+    /// A majority of a group's replicas has lost committed entries.
+    #[error(
+        "the leader of {0} lacks entries that were committed and that this node has applied: the disks of a majority were \
+         rolled back or lost writes. Restore a backup into a new cluster, or accept the loss and empty this node's data_dir"
+    )]
+    Diverged(rollcall_types::GroupId),
+    /// This node is a cluster of its own, and another one of that name counts on it.
+    #[error(
+        "this node has bootstrapped a cluster of its own, but the cluster with the same name and id {cluster_id} dials it \
+         as a member: to join that one, set `seeds` in [cluster] and empty data_dir; to stay apart, remove the member there"
+    )]
+    SecondCluster {
+        /// The other one.
+        cluster_id: String,
+    },
     /// The others have another cluster.
     #[error(
         "this node's cluster was made anew from its backup, as the cluster with id {cluster_id}: remove its data_dir if \

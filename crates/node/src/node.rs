@@ -18,6 +18,7 @@ use crate::{
         founding,
         introduction::{Introducing, MeshMembers},
         members::Members,
+        second_cluster::SecondClusterGuard,
     },
     metrics_text,
     parts::{Joined, Parts},
@@ -38,7 +39,7 @@ use rollcall_raft::payload;
 use rollcall_serving::{Member, ServeError, Serving};
 use rollcall_storage::{DataDirectory, Store};
 use rollcall_tls::{Certificates, FileWatch, WATCH_EVERY};
-use rollcall_types::NodeId;
+use rollcall_types::{DisconnectReason, NodeId};
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -77,6 +78,7 @@ struct Startup {
     directory: DataDirectory,
     mesh: Arc<Mesh>,
     greeting: Arc<Greeting>,
+    second_cluster: SecondClusterGuard,
     certificates: Option<Arc<Certificates>>,
     leaving: Arc<watch::Sender<bool>>,
     log_level: Arc<dyn LogLevel>,
@@ -124,6 +126,7 @@ impl Node {
 
         let (stop, leaving) = (CancellationToken::new(), Arc::new(watch::Sender::new(false)));
         let startup = Startup {
+            second_cluster: SecondClusterGuard::new(&config, &mesh),
             config,
             directory,
             mesh: Arc::clone(&mesh),
@@ -208,21 +211,36 @@ impl Startup {
             () = stop.cancelled() => return Err(StartError::Stopped),
             introduced = introducing.introduce() => introduced.map_err(ServeError::Objected)?,
         }
+        // Only now, or a directory that was rolled back would pass for a current one after enough refused starts.
+        self.directory.count_start()?;
         self.mesh.identify(me, founding.cluster_id.clone());
         let peers = founding.members.iter().filter(|member| member.id != me);
         self.mesh.set_peers(peers.map(|member| (member.id, member.addresses.mesh.clone())).collect());
 
         let (config, introduction) = (&self.config, &introducing.introduction);
-        let joined =
-            Joined { config, founding: &founding, introduction, mesh: &self.mesh, store, authenticators, methods };
+        let joined = Joined {
+            config,
+            founding: &founding,
+            introduction,
+            mesh: &self.mesh,
+            directory: &self.directory,
+            store,
+            authenticators,
+            methods,
+        };
         let mut upkeep = JoinSet::new();
         let parts = Parts::build(joined, &mut upkeep).await?;
+        if let Err(error) = self.second_cluster.check_start(&founding, parts.member.replication.groups()).await {
+            parts.shutdown().await;
+            upkeep.shutdown().await;
+            return Err(error);
+        }
         let parts = self.parts.get_or_init(|| parts);
         self.for_gateway.get_or_init(|| parts.for_gateway(config, self.leaving.subscribe(), self.log_level.clone()));
         let (tasks, background) = (TaskTracker::new(), CancellationToken::new());
         self.spawn_duties(parts, &tasks, &background);
 
-        let result = self.serve(parts, &founding, introducing, stop).await;
+        let result = self.serve_while_trusted(parts, &founding, introducing, stop).await;
 
         background.cancel();
         tasks.close();
@@ -230,6 +248,29 @@ impl Startup {
         parts.shutdown().await;
         upkeep.shutdown().await;
         result
+    }
+
+    /// Serves until the node stops, or learns that its state is not that of its cluster.
+    async fn serve_while_trusted(
+        &self,
+        parts: &Parts,
+        founding: &Founding,
+        introducing: Introducing,
+        stop: CancellationToken,
+    ) -> Result<(), StartError> {
+        let (groups, stop) = (parts.member.replication.groups(), stop.child_token());
+        let mut serving = std::pin::pin!(self.serve(parts, founding, introducing, stop.clone()));
+        let error = tokio::select! {
+            result = &mut serving => return result,
+            group = groups.until_diverged() => StartError::Diverged(group),
+            error = self.second_cluster.until_dialled(founding, groups) => error,
+        };
+        tracing::error!(%error, "this node stops serving");
+        groups.stop_answering();
+        // At once, not in the waves of a drain: other nodes may already report these clients offline.
+        parts.member.broker.close_all(DisconnectReason::NodeLost);
+        stop.cancel();
+        serving.await.and(Err(error))
     }
 
     async fn serve(
@@ -252,6 +293,7 @@ impl Startup {
     fn spawn_duties(&self, parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
         let Member { replication, broker, .. } = &*parts.member;
         parts.member.spawn_duties(tasks, stop);
+        tasks.spawn(stop.clone().run_until_cancelled_owned(parts.newcomer.clone().run()));
         tasks.spawn(ignored_settings::report(
             self.config.clone(),
             self.mesh.clone(),
@@ -278,7 +320,7 @@ impl Startup {
     /// Who this process is, and whom to notify.
     fn introducing(&self, me: NodeId, founding: &Founding, store: &Arc<Store>) -> Result<Introducing, StartError> {
         let directory = DirectoryId(self.directory.id().0);
-        let process = Process::new(rand::random(), &self.directory.place()?, self.directory.count_start()?);
+        let process = Process::new(rand::random(), &self.directory.place()?, self.directory.next_start()?);
         let log_ends = store.log_ends();
         let introduction =
             Introduction { cluster_id: founding.cluster_id.clone(), node: me, directory, process, log_ends };
@@ -310,8 +352,16 @@ impl Startup {
         }
         self.greeting.set(&mine)?;
         let keep = u32::try_from(self.config.cluster.offline_record_keep_s).unwrap_or(u32::MAX);
-        let (me, founding) =
-            formation::form(&self.config.cluster.seeds, keep, &self.mesh, &self.directory, &mine, stop).await?;
+        let (me, founding) = formation::form(
+            &self.config.cluster.seeds,
+            keep,
+            &self.mesh,
+            &self.directory,
+            &mine,
+            &self.second_cluster,
+            stop,
+        )
+        .await?;
         self.greet(mine, &founding)?;
         Ok((me, founding))
     }

@@ -10,7 +10,7 @@ use crate::{
     backup::take::ReplicatedBackups,
     config::Config,
     errors::StartError,
-    membership::management::Management,
+    membership::{management::Management, newcomer::Newcomer},
     quota::{capacity_share::CapacityShare, rate_share::NodeQuota},
     settings,
 };
@@ -24,7 +24,7 @@ use rollcall_http_gateway::Dependencies;
 use rollcall_mesh::{IncomingStreams, Mesh};
 use rollcall_raft::Replication;
 use rollcall_serving::{EventMarks, Member};
-use rollcall_storage::Store;
+use rollcall_storage::{DataDirectory, Store};
 use std::sync::Arc;
 use tokio::{sync::watch, task::JoinSet};
 
@@ -34,6 +34,7 @@ pub(crate) struct Joined<'a> {
     pub(crate) founding: &'a Founding,
     pub(crate) introduction: &'a Introduction,
     pub(crate) mesh: &'a Arc<Mesh>,
+    pub(crate) directory: &'a DataDirectory,
     pub(crate) store: Arc<Store>,
     pub(crate) authenticators: Authenticators,
     /// Methods of enhanced authentication beside those of the configuration.
@@ -44,6 +45,7 @@ pub(crate) struct Joined<'a> {
 pub(crate) struct Parts {
     pub(crate) store: Arc<Store>,
     pub(crate) member: Arc<Member>,
+    pub(crate) newcomer: Arc<Newcomer>,
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) streams: IncomingStreams,
     pub(crate) accounts: Arc<ReplicatedAccounts>,
@@ -55,7 +57,7 @@ pub(crate) struct Parts {
 impl Parts {
     /// The task that publishes certificate events goes into `upkeep`.
     pub(crate) async fn build(joined: Joined<'_>, upkeep: &mut JoinSet<()>) -> Result<Parts, StartError> {
-        let Joined { config, founding, introduction, mesh, store, authenticators, methods } = joined;
+        let Joined { config, founding, introduction, mesh, directory, store, authenticators, methods } = joined;
         let (me, member) = (introduction.node, settings::member(config, introduction)?);
         let connections = Connections::default();
         let (topology, groups) = (rollcall_serving::topology(founding), settings::groups(config, founding));
@@ -104,7 +106,18 @@ impl Parts {
 
         let member = Member::new(member, replication, broker, gate, marks, quota.clone());
         member.replication.follow_feeds(&[member.feed_reader()]);
-        Ok(Parts { store, member, forwarder, streams, accounts, quota, admission, authenticators: shown.into() })
+        let newcomer = Arc::new(Newcomer::new(member.replication.groups().clone(), directory.clone())?);
+        Ok(Parts {
+            store,
+            member,
+            newcomer,
+            forwarder,
+            streams,
+            accounts,
+            quota,
+            admission,
+            authenticators: shown.into(),
+        })
     }
 
     /// The parts as the HTTP gateway asks them.

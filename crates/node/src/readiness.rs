@@ -30,6 +30,7 @@ impl Readiness for NodeReadiness {
                 let fault = || parts.member.replication.groups().write_fault().map(|fault| fault.to_string());
                 not_ready.extend(parts.store.health().err().or_else(fault).map(|reason| format!("storage: {reason}")));
                 not_ready.extend(parts.member.not_ready());
+                not_ready.extend(parts.newcomer.not_ready());
             }
         }
         ReadinessReport { not_ready }

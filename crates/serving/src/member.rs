@@ -126,13 +126,13 @@ impl Member {
     #[must_use]
     pub fn not_ready(&self) -> Vec<String> {
         let groups = self.replication.groups();
-        let needed = needed_inbox_groups(groups);
+        let needed = needed_groups(groups);
         let unopened = needed.iter().filter(|group| groups.handle(**group).is_none());
         let mut not_ready: Vec<String> = unopened.map(|group| format!("{group}: its replica is not open")).collect();
         for handle in groups.handles() {
             if let Some(failure) = handle.failure() {
                 not_ready.push(format!("{}: {failure}", handle.id()));
-            } else if handle.id().as_inboxes().is_some() && !needed.contains(&handle.id()) {
+            } else if handle.id() != GroupId::CLUSTER && !needed.contains(&handle.id()) {
                 continue;
             } else if handle.leader().is_none() {
                 not_ready.push(format!("{}: no leader is known", handle.id()));
@@ -181,16 +181,15 @@ impl PeerHandler for Member {
     }
 }
 
-/// The inbox groups that count on this node. A replica that is being copied here, or away, does not make it unready: that takes
-/// as long as there are messages, and its clients are served by the others meanwhile.
-fn needed_inbox_groups(groups: &Groups) -> Vec<GroupId> {
+/// The partitions and inbox groups that count on this node. A replica that is being copied here, or away, does not make it
+/// unready: that takes as long as there is data, and the other replicas serve its clients meanwhile.
+fn needed_groups(groups: &Groups) -> Vec<GroupId> {
     let state = &groups.cluster().replica().read().state;
-    let needed = groups.inbox_groups().filter(|group| {
-        let id = GroupId::inboxes(*group);
-        let is_settled = state.hosts(id, groups.me()) && state.former_replicas(id).is_none();
-        is_settled || groups.answering_inbox_replica(*group).is_some()
-    });
-    needed.map(GroupId::inboxes).collect()
+    let partitions =
+        state.placement().keys().map(|p| (GroupId::partition(*p), groups.answering_replica_of(*p).is_some()));
+    let inboxes = groups.inbox_groups().map(|g| (GroupId::inboxes(g), groups.answering_inbox_replica(g).is_some()));
+    let is_settled = |id: GroupId| state.hosts(id, groups.me()) && state.former_replicas(id).is_none();
+    partitions.chain(inboxes).filter(|(id, answers)| *answers || is_settled(*id)).map(|(id, _)| id).collect()
 }
 
 /// What subscribers get without a publish: retained messages, events of sessions, and now and then the values under `$SYS`.

@@ -13,6 +13,7 @@ mod liveness;
 mod notation;
 mod planner;
 mod rebalance;
+mod redundancy;
 mod restoring;
 mod stored;
 mod stored_v2;

@@ -13,7 +13,7 @@ use crate::{
         link::Link,
         table::Links,
     },
-    local::Identity,
+    local::{ForeignDial, Identity},
     snapshot,
     transport::{
         connection::{Caller, Session},
@@ -217,6 +217,10 @@ impl Endpoint {
         }
         let identity = local.identity();
         let known = identity.as_ref().map_or("", |i| i.cluster_id.as_str());
+        if claim.target != 0 && !claim.cluster_id.is_empty() && claim.cluster_id != known {
+            let dial = ForeignDial { cluster_id: claim.cluster_id.clone(), at: tokio::time::Instant::now() };
+            local.foreign_dial.send_replace(Some(dial));
+        }
         if !known.is_empty() && !claim.cluster_id.is_empty() && known != claim.cluster_id {
             return Err(Status::failed_precondition(format!(
                 "this node belongs to the cluster with id {known}, the caller to {}",

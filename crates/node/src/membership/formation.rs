@@ -1,7 +1,10 @@
 //! How a node without data learns who it is: by founding a cluster with its seeds, from seeds that have founded one with
 //! it, or by joining a cluster that runs.
 
-use crate::{errors::StartError, membership::joining::Beginning};
+use crate::{
+    errors::StartError,
+    membership::{joining::Beginning, second_cluster::SecondClusterGuard},
+};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -50,13 +53,17 @@ pub(crate) async fn form(
     mesh: &Mesh,
     directory: &DataDirectory,
     mine: &Hello,
+    guard: &SecondClusterGuard,
     stop: &CancellationToken,
 ) -> Result<(NodeId, Founding), StartError> {
     let mut rounds = 0u32;
     loop {
         let (answers, refusals) = ask(seeds, mesh).await;
         let reason = match formation::decide(mine, &answers) {
-            Formation::Found(plan) => return adopt(plan, offline_record_keep_s, directory, mine),
+            Formation::Found(plan) => match guard.objection(&plan.cluster_id, plan.members.len()).await {
+                None => return adopt(plan, offline_record_keep_s, directory, mine),
+                Some(reason) => reason,
+            },
             Formation::JoinExisting { cluster_id, node } => {
                 // A founder that is late makes what the others made; everybody else is added.
                 let plan = node.and_then(|_| founded_with(mine, &answers, &cluster_id));
@@ -65,6 +72,7 @@ pub(crate) async fn form(
                 }
                 match join(&answers, mesh, mine).await {
                     Ok(beginning) if beginning.founding.cluster_id == cluster_id => {
+                        directory.set_joining(true)?;
                         keep(directory, beginning.node, &beginning.founding)?;
                         return Ok((beginning.node, beginning.founding));
                     }

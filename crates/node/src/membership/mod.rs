@@ -6,5 +6,7 @@ pub(crate) mod introduction;
 pub(crate) mod joining;
 pub(crate) mod management;
 pub(crate) mod members;
+pub(crate) mod newcomer;
+pub(crate) mod second_cluster;
 #[cfg(test)]
 mod stored_test;

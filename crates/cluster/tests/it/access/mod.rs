@@ -66,6 +66,10 @@ impl Cluster {
     }
 
     pub(crate) fn founded(partitions: u16, policies: Vec<Policy>) -> Self {
+        Cluster::wanting_replicas(1, partitions, policies)
+    }
+
+    pub(crate) fn wanting_replicas(replicas: u8, partitions: u16, policies: Vec<Policy>) -> Self {
         let member = FoundingMember {
             id: NodeId(1),
             name: NodeName("n1".to_owned()),
@@ -76,7 +80,7 @@ impl Cluster {
             cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
             name: "main".to_owned(),
             partitions,
-            replicas: 1,
+            replicas,
             lease_ms: 4000,
             members: vec![member],
             placement: (0..partitions).map(|partition| (PartitionId(partition), vec![NodeId(1)])).collect(),
