@@ -3,7 +3,7 @@
 
 use crate::common::{cli, outcome};
 use rollcall_test_cluster::config::{ADMIN, OPERATOR, USER};
-use rollcall_test_cluster::{Cluster, deadline, http};
+use rollcall_test_cluster::{Cluster, Options, deadline, http};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -54,12 +54,70 @@ fn a_disk_that_was_put_back_is_refused_and_an_empty_one_joins_again() {
     cluster.nodes[2].kill();
     std::fs::remove_dir_all(&now).unwrap();
     std::fs::rename(&before, &now).unwrap();
+    let starts = std::fs::read(now.join("starts")).unwrap();
     cluster.nodes[2].start();
     is_refused(&mut cluster, 2, "older than what the other nodes know of it");
+    assert_eq!(std::fs::read(now.join("starts")).unwrap(), starts, "refused starts must not make it look current");
     std::fs::remove_dir_all(&now).unwrap();
     cluster.nodes[2].kill();
     cluster.nodes[2].start();
     cluster.wait_ready();
+}
+
+#[test]
+fn a_node_closes_its_clients_and_exits_when_a_rolled_back_majority_leads() {
+    let mut cluster = Cluster::start(Options { lease_ms: 15_000, ..Options::beside_others() });
+    let old = |cluster: &Cluster, place| cluster.data_dir(place).with_extension("old");
+    for place in 0..2 {
+        cluster.nodes[place].pause();
+        copy(&cluster.data_dir(place), &old(&cluster, place));
+        cluster.nodes[place].resume();
+    }
+    let connect = |number| deadline::until("a CONNACK", SOON, || cluster.try_connect(2, &format!("device-{number}")));
+    let mut devices: Vec<_> = (0..12).map(connect).collect();
+    // It would refuse the two if it could answer them.
+    cluster.nodes[2].pause();
+    cluster.nodes[..2].iter_mut().for_each(|node| node.kill());
+    for place in 0..2 {
+        std::fs::remove_dir_all(cluster.data_dir(place)).unwrap();
+        std::fs::rename(old(&cluster, place), cluster.data_dir(place)).unwrap();
+        cluster.nodes[place].start();
+    }
+    (0..12).for_each(|number| cluster.assert_online(&[0], &format!("device-{number}"), false));
+    cluster.nodes[2].resume();
+    is_refused(&mut cluster, 2, "the disks of a majority were rolled back");
+    devices.iter_mut().for_each(|device| drop(device.to_the_end(SOON).unwrap()));
+}
+
+#[test]
+fn a_member_without_its_disk_and_its_seeds_never_serves_as_a_second_cluster() {
+    let mut cluster = Cluster::beside_others();
+    let _device = cluster.connect(0, "device");
+    let data_dir = cluster.data_dir(2);
+    let own = cluster.nodes[2].addresses.mesh.to_string();
+    cluster.nodes[2].kill();
+    std::fs::remove_dir_all(&data_dir).unwrap();
+    cluster.nodes[2].set_variable("ROLLCALL_CLUSTER__SEEDS", &own);
+    cluster.nodes[2].set_variable("ROLLCALL_CLUSTER__EXPECT_NODES", "1");
+    cluster.nodes[2].start();
+    deadline::until("it refuses to bootstrap", SOON, || {
+        assert_eq!(cluster.ask(2, "device").ok(), None);
+        let log = cluster.nodes[2].log_end();
+        if log.contains("so it does not bootstrap another") { Ok(()) } else { Err(log) }
+    });
+    // Out of reach of its cluster it cannot know, until it is dialled again.
+    cluster.nodes[..2].iter_mut().for_each(|node| node.pause());
+    cluster.nodes[2].kill();
+    cluster.nodes[2].start();
+    cluster.wait_node_ready(2);
+    cluster.nodes[..2].iter_mut().for_each(|node| node.resume());
+    is_refused(&mut cluster, 2, "has bootstrapped a cluster of its own");
+    cluster.nodes[2].start();
+    deadline::until("it exits again without an answer", REFUSED_WITHIN, || {
+        assert_eq!(cluster.ask(2, "device").ok(), None);
+        if cluster.nodes[2].is_running() { Err("it runs".to_owned()) } else { Ok(()) }
+    });
+    is_refused(&mut cluster, 2, "has bootstrapped a cluster of its own");
 }
 
 #[test]

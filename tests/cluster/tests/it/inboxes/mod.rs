@@ -8,5 +8,6 @@ mod founding;
 mod full_queues;
 mod measuring;
 mod membership;
+mod moves;
 mod other_clients;
 mod subscriptions;
