@@ -10,8 +10,9 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// From here on the request comes from whom the proxies name.
 pub(crate) fn name_client(request: &mut Request, proxies: &[Network]) {
     let Some(peer) = request.peer_addr().filter(|_| !proxies.is_empty()) else { return };
-    let forwarded_for: Vec<&str> =
-        request.head().headers.get_all(FORWARDED_FOR).filter_map(|value| value.to_str().ok()).collect();
+    // A client can put any bytes in front of the entry that its proxy appends. They must not hide that entry.
+    let forwarded_for: Vec<_> =
+        request.head().headers.get_all(FORWARDED_FOR).map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
     let address = client_address(peer.ip(), &forwarded_for.join(","), proxies);
     if address != peer.ip() {
         request.head_mut().peer_addr = Some(SocketAddr::new(address, 0));
@@ -44,6 +45,23 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
+    use actix_http::header::HeaderValue;
+
+    #[test]
+    fn unreadable_bytes_do_not_hide_the_entry_that_a_proxy_appended() {
+        let client_of = |lines: &[&[u8]]| {
+            let mut request = Request::new();
+            request.head_mut().peer_addr = Some("10.0.0.1:4711".parse().unwrap());
+            for line in lines {
+                request.head_mut().headers.append(FORWARDED_FOR, HeaderValue::from_bytes(line).unwrap());
+            }
+            name_client(&mut request, &[Network::parse("10.0.0.0/8").unwrap()]);
+            request.peer_addr().unwrap().ip().to_string()
+        };
+        assert_eq!(client_of(&[b"caf\xe9, 203.0.113.9"]), "203.0.113.9");
+        assert_eq!(client_of(&[b"\xf0\x9f,203.0.113.9"]), "203.0.113.9", "a truncated character");
+        assert_eq!(client_of(&[b"192.0.2.1", b"\xff, 203.0.113.9"]), "203.0.113.9", "not the client's own line");
+    }
 
     #[test]
     fn only_proxies_are_believed_and_what_a_client_wrote_itself_is_not() {
