@@ -37,7 +37,8 @@ impl Engine {
             self.release_first(held, ending.reason).await;
         }
         self.outbound.gate.let_go();
-        if farewell_waits || ending.reason == DisconnectReason::ServerShutdown {
+        let closes_layers = !self.is_crowded_out && self.outbound.can_close_layers(ending.reason);
+        if farewell_waits || closes_layers || ending.reason == DisconnectReason::ServerShutdown {
             self.outbound.gate.linger();
             self.outbound.io.close();
         } else {

@@ -9,7 +9,7 @@ use crate::{
 use ntex::{codec::Encoder, io::IoBoxed, util::BytePages};
 use rollcall_broker::Connection;
 use rollcall_session::{ConnAck, Ending, Farewell, Outgoing, ReasonCode};
-use rollcall_types::Protocol;
+use rollcall_types::{DisconnectReason, Protocol};
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 /// Writes packets, if the gate lets them.
@@ -104,6 +104,15 @@ impl Outbound {
             }
         };
         sent.is_ok()
+    }
+
+    /// Whether to send the TLS `close_notify` (RFC 8446, 6.1) and the WebSocket close frame. They are skipped behind unsent
+    /// bytes unless the client disconnected itself, so that a dead client does not delay the release of its claim.
+    pub(crate) fn can_close_layers(&self, reason: DisconnectReason) -> bool {
+        self.has_filters
+            && !self.io.is_closed()
+            && self.connection().is_none_or(|connection| connection.has_lease())
+            && (reason.is_said_by_client() || self.waiting_bytes() == 0)
     }
 
     fn encode(&self, outgoing: &Outgoing, protocol: Protocol) -> Result<(), NotSent> {

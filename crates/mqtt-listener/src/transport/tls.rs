@@ -33,7 +33,7 @@ pub(crate) fn begin<F: Filter>(io: Io<F>, config: Arc<ServerConfig>) -> Result<I
 /// Waits for the end of the handshake. Where it fails, the alert is in the buffer, and a close of the connection sends it.
 pub(crate) async fn handshake<F: Filter>(io: &Io<Layer<Tls, F>>) -> io::Result<()> {
     // What came before the layer was there may have been answered already.
-    io.flush(false).await?;
+    let mut is_open = io.flush(false).await.is_ok();
     loop {
         if let Some(fault) = io.filter().fault.borrow_mut().take() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, fault));
@@ -41,7 +41,11 @@ pub(crate) async fn handshake<F: Filter>(io: &Io<Layer<Tls, F>>) -> io::Result<(
         if !io.filter().session.borrow().is_handshaking() {
             return Ok(());
         }
-        io.read_notify().await?.ok_or(io::ErrorKind::NotConnected)?;
+        // Checked last: in TLS 1.3 one read can hold the end of the handshake, packets and the close (RFC 8446, 6.1).
+        if !is_open {
+            return Err(io::ErrorKind::NotConnected.into());
+        }
+        is_open = io.read_notify().await?.is_some();
     }
 }
 

@@ -114,7 +114,8 @@ impl Decoder for RequestHead {
         match window.windows(4).position(|four| four == b"\r\n\r\n") {
             Some(end) => {
                 let head = src.split_to(end + 4);
-                String::from_utf8(head.to_vec()).map(Some).map_err(|_| Refused::BadRequest)
+                // Headers that are ignored here, such as cookies, may hold any bytes (RFC 9110, 5.5).
+                Ok(Some(String::from_utf8_lossy(&head).into_owned()))
             }
             None if src.len() >= HEAD_BYTES_MAX => Err(Refused::TooLong),
             None => Ok(None),
@@ -174,6 +175,13 @@ mod tests {
         for path in ["/mqtt?x=1", "/mqtt/", "/", "/?x=1"] {
             assert_eq!(parse(&GOOD.replace("/mqtt", path)), Ok(wanted.clone()), "{path}");
         }
+    }
+
+    #[test]
+    fn a_header_that_is_not_utf_8_does_not_prevent_the_upgrade() {
+        let request = [GOOD.trim_end().as_bytes(), b"\r\nX-Forwarded-For: caf\xe9\r\n\r\n"].concat();
+        let head = RequestHead.decode(&mut BytesMut::copy_from_slice(request)).unwrap().unwrap();
+        assert_eq!(parse(&head), parse(GOOD));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! MQTT over TLS, and over WebSocket over TLS, with real certificates.
 
 use crate::{
-    raw::{Raw, publish_v3, subscribe_v3, v5, v311},
-    transport::web_socket::{BINARY, Web},
+    raw::{DISCONNECT, Raw, publish_v3, subscribe_v3, v5, v311},
+    transport::web_socket::{BINARY, CLOSE, Web},
     world::{World, until},
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -108,6 +108,73 @@ impl Secured {
         raw.send(connect).await;
         assert_eq!(raw.packet().await[3], 0);
         raw
+    }
+}
+
+#[tokio::test]
+async fn packets_that_arrive_with_the_end_of_the_handshake_and_the_close_are_handled() {
+    let secured = secured(Limits::default()).await;
+    let mut subscriber = secured.world.subscriber(&v311("subscriber", 60)).await;
+    let mut roots = RootCertStore::empty();
+    roots.add(secured.certificates[0].clone()).unwrap();
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = builder.with_protocol_versions(&[&TLS13]).unwrap().with_root_certificates(roots).with_no_client_auth();
+    let mut tls = rustls::ClientConnection::new(Arc::new(config), NAMES[0].try_into().unwrap()).unwrap();
+    let mut tcp = Raw::open(secured.mqtts()).await;
+    let records = |tls: &mut rustls::ClientConnection| {
+        let mut records = Vec::new();
+        while tls.wants_write() {
+            tls.write_tls(&mut records).unwrap();
+        }
+        records
+    };
+    tcp.send(&records(&mut tls)).await;
+    while tls.is_handshaking() {
+        tls.read_tls(&mut &tcp.exactly(1).await[..]).unwrap();
+        tls.process_new_packets().unwrap();
+    }
+    let packets = [&v311("sensor", 60), &publish_v3("t", b"21"), DISCONNECT].concat();
+    std::io::Write::write_all(&mut tls.writer(), &packets).unwrap();
+    tls.send_close_notify();
+    tcp.send(&records(&mut tls)).await;
+    assert_eq!(subscriber.packet().await, publish_v3("t", b"21"));
+}
+
+#[tokio::test]
+async fn a_websocket_client_may_publish_and_close_without_waiting_for_connack() {
+    let secured = secured(Limits::default()).await;
+    let mut subscriber = secured.world.subscriber(&v311("subscriber", 60)).await;
+    let mut web = Web::over(secured.open(secured.wss(), 0, &TLS13, None).await.unwrap()).await;
+    secured.world.store.hold();
+    web.send(BINARY, &[&v311("sensor", 60), &publish_v3("t", b"21"), DISCONNECT].concat()).await;
+    web.send(CLOSE, b"").await;
+    tokio::io::AsyncWriteExt::shutdown(&mut web.raw.0).await.unwrap();
+    web.closed().await;
+    secured.world.store.answer();
+    assert_eq!(subscriber.packet().await, publish_v3("t", b"21"));
+}
+
+/// Reads to the end, which rustls reports as an error without `close_notify`.
+async fn until_close_notify(raw: &mut Raw<TlsStream<TcpStream>>) -> Vec<u8> {
+    let mut rest = Vec::new();
+    let read = tokio::time::timeout(Duration::from_secs(10), raw.0.read_to_end(&mut rest));
+    read.await.expect("the end in time").expect("close_notify");
+    rest
+}
+
+#[tokio::test]
+async fn the_server_sends_close_notify_before_it_closes() {
+    let secured = secured(Limits::default()).await;
+    let second_connect = v311("a", 60);
+    for last_packet in [DISCONNECT, &second_connect] {
+        let mut raw = secured.connect(&v311("a", 60)).await;
+        raw.send(last_packet).await;
+        assert_eq!(until_close_notify(&mut raw).await, b"");
+
+        let mut web = Web::over(secured.open(secured.wss(), 0, &TLS13, None).await.unwrap()).await;
+        web.connected(&v311("b", 60)).await;
+        web.send(BINARY, last_packet).await;
+        assert_eq!(until_close_notify(&mut web.raw).await.first(), Some(&CLOSE));
     }
 }
 

@@ -16,11 +16,11 @@ const REQUEST: &str = "GET /mqtt HTTP/1.1\r\nHost: localhost\r\nUpgrade: websock
 
 pub(crate) const BINARY: u8 = 0x82;
 const TEXT: u8 = 0x81;
-const CLOSE: u8 = 0x88;
+pub(crate) const CLOSE: u8 = 0x88;
 
 /// A WebSocket client of raw frames.
 pub(crate) struct Web<S = TcpStream> {
-    raw: Raw<S>,
+    pub(crate) raw: Raw<S>,
     /// Bytes of binary frames not asked for yet.
     bytes: Vec<u8>,
 }
