@@ -136,10 +136,6 @@ impl RetainedRequest {
     fn is_given_up(&self) -> bool {
         self.progress.elapsed() >= GIVEN_UP_AFTER
     }
-
-    fn is_over(&self) -> bool {
-        !self.connection.session.is_held_by(self.connection.number)
-    }
 }
 
 impl Broker {
@@ -224,7 +220,7 @@ impl Broker {
     async fn serve_page(self: Arc<Self>, request: Box<RetainedRequest>) -> After {
         let Some(store) = self.retained.store.as_ref() else { return After::Over(request) };
         let session = request.connection.session.clone();
-        if request.is_over() {
+        if self.is_cancelled(&request) {
             session.end_reading();
             return After::Over(request);
         }
@@ -260,6 +256,10 @@ impl Broker {
         let is_copied = |message: &Message| session.reads_from_inbox(granted.min(message.qos));
         let mut done = 0;
         while let Some((message, kept_ago)) = messages.get(done) {
+            // The page may hold messages that were published after the subscription ended.
+            if self.is_cancelled(&request) {
+                return After::Over(request);
+            }
             let copies = messages[done..].iter().take_while(|(message, _)| is_copied(message)).count();
             let taken = match copies {
                 0 => self.queue_retained(&mut request, message, *kept_ago).map(usize::from),
@@ -327,6 +327,11 @@ impl Broker {
         })
     }
 
+    /// The connection has lost its session, or the subscription was removed (MQTT-3.10.4-2).
+    fn is_cancelled(&self, RetainedRequest { connection, filter, .. }: &RetainedRequest) -> bool {
+        !connection.session.is_held_by(connection.number) || !self.subscriptions.contains(&connection.session, filter)
+    }
+
     fn has_room_for_retained(&self, request: &RetainedRequest) -> bool {
         let session = &request.connection.session;
         session.has_room_for_retained(self.queue_limits()) && !(session.is_heavy() && self.is_memory_full())
@@ -345,7 +350,7 @@ impl Broker {
         loop {
             sleep(request.pause).await;
             request.pause = (2 * request.pause).min(PAUSE_MAX);
-            if self.has_room_for_retained(&request) || request.is_over() || request.is_given_up() {
+            if self.has_room_for_retained(&request) || self.is_cancelled(&request) || request.is_given_up() {
                 return request;
             }
         }

@@ -174,6 +174,11 @@ impl Subscriptions {
         !session.is_held() && self.take(&mut inner, session, filter).is_some()
     }
 
+    /// Whether the session is subscribed to exactly this filter.
+    pub(crate) fn contains(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
+        self.inner.read().granted(session, filter).is_some()
+    }
+
     /// How many there are.
     pub(crate) fn count(&self) -> usize {
         let inner = self.inner.read();

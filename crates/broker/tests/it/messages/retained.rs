@@ -85,6 +85,29 @@ async fn a_client_gets_more_retained_messages_than_its_queue_holds() {
 }
 
 #[tokio::test]
+async fn retained_delivery_stops_when_the_subscription_is_removed() {
+    for by_policy in [false, true] {
+        let Serving { world, store, .. } =
+            &Serving::new(BrokerConfig { client_queue_messages: 2, ..BrokerConfig::default() });
+        let topics = (0..20).map(|n| format!("a/{n:02}")).chain(["z".to_owned()]);
+        store.kept.lock().unwrap().extend(topics.map(|topic| retained(&topic, QoS::AtMostOnce)));
+        let a = world.connect("a").await;
+        world.subscribe_for_retained(&a, None, "a/#");
+        arrived(a.connection(), 1).await;
+        if by_policy {
+            *world.admission.forbidden.lock().unwrap() = Some("a/#".to_owned());
+            world.broker.access_changed().await;
+        } else {
+            world.broker.unsubscribe(a.connection(), &["a/#".to_owned()], &[]).unwrap();
+        }
+        let _queued_before = crate::world::topics(a.connection());
+        // A connection's subscriptions are served in order, so the rest of `a/#` would come first.
+        world.subscribe_for_retained(&a, None, "z");
+        assert_eq!(flagged(&arrived(a.connection(), 1).await), [("z", true)], "by policy: {by_policy}");
+    }
+}
+
+#[tokio::test]
 async fn a_message_that_is_to_be_acknowledged_is_kept_before_anybody_gets_it() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     let a = world.connect("a").await;
