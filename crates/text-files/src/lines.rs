@@ -6,16 +6,29 @@ use std::io::{self, BufRead, Read as _};
 /// The longest list in UTF-16, which is read whole: 64 MiB.
 const UTF16_BYTES_MAX: u64 = 64 << 20;
 
-/// The lines without their ends, and without a byte-order mark before the first. Empty ones are left out.
-pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Result<String>>> {
-    match begin(&mut list) {
-        Ok(Some(whole)) => {
-            let lines: Vec<_> = whole.lines().map(str::to_owned).map(Ok).collect();
-            Box::new(lines.into_iter().filter(is_not_empty))
+/// The lines with their numbers from 1, without their ends (LF, CR LF or CR), and without a byte-order mark before the
+/// first. Empty ones are left out.
+pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Result<(usize, String)>>> {
+    let list: Box<dyn BufRead> = match begin(&mut list) {
+        Ok(Some(whole)) => Box::new(io::Cursor::new(whole)),
+        Ok(None) => Box::new(list),
+        Err(error) => return Box::new(std::iter::once(Err(error))),
+    };
+    let (mut bytes, mut after_cr) = (io::BufReader::new(list).bytes(), false);
+    let split = std::iter::from_fn(move || {
+        let mut line = Vec::new();
+        for byte in bytes.by_ref() {
+            let follows_cr = std::mem::replace(&mut after_cr, matches!(byte, Ok(b'\r')));
+            match byte {
+                Ok(b'\n') if follows_cr => {}
+                Ok(b'\n' | b'\r') => return Some(Ok(line)),
+                Ok(byte) => line.push(byte),
+                Err(error) => return Some(Err(error)),
+            }
         }
-        Ok(None) => Box::new(list.split(b'\n').enumerate().map(line).filter(is_not_empty)),
-        Err(error) => Box::new(std::iter::once(Err(error))),
-    }
+        (!line.is_empty()).then_some(Ok(line))
+    });
+    Box::new((1..).zip(split).map(line).filter(|line| !matches!(line, Ok((_, text)) if text.is_empty())))
 }
 
 /// Takes a byte-order mark off the list, and all of a list in UTF-16.
@@ -36,19 +49,10 @@ fn begin(list: &mut impl BufRead) -> io::Result<Option<String>> {
     Ok(None)
 }
 
-fn line((place, line): (usize, io::Result<Vec<u8>>)) -> io::Result<String> {
-    let line = line?;
-    let not_text = || io::Error::other(format!("line {} is not UTF-8; save the list as UTF-8", place + 1));
-    let mut text = String::from_utf8(line).map_err(|_| not_text())?;
-    if text.contains('\0') {
-        return Err(not_text());
-    }
-    text.truncate(text.trim_end_matches('\r').len());
-    Ok(text)
-}
-
-fn is_not_empty(line: &io::Result<String>) -> bool {
-    !matches!(line, Ok(line) if line.is_empty())
+fn line((number, line): (usize, io::Result<Vec<u8>>)) -> io::Result<(usize, String)> {
+    let text = String::from_utf8(line?).ok().filter(|text| !text.contains('\0'));
+    let not_text = || io::Error::other(format!("line {number} is not UTF-8; save the list as UTF-8"));
+    Ok((number, text.ok_or_else(not_text)?))
 }
 
 #[cfg(test)]
@@ -56,13 +60,17 @@ mod tests {
     use super::*;
 
     fn all(saved: impl Into<Vec<u8>>) -> Result<Vec<String>, String> {
-        lines(io::Cursor::new(saved.into())).collect::<io::Result<_>>().map_err(|error| error.to_string())
+        lines(io::Cursor::new(saved.into()))
+            .map(|line| Ok(line?.1))
+            .collect::<io::Result<_>>()
+            .map_err(|error| error.to_string())
     }
 
     #[test]
     fn a_list_is_the_same_however_it_was_saved() {
         let wanted = Ok(vec!["VIN1".to_owned(), "größe 2".to_owned()]);
-        for saved in ["VIN1\ngröße 2", "VIN1\r\n\r\ngröße 2\r\n", "\u{feff}VIN1\r\ngröße 2\r\n"] {
+        for saved in ["VIN1\ngröße 2", "VIN1\rgröße 2\r", "VIN1\r\n\r\ngröße 2\r\n", "\u{feff}VIN1\r\ngröße 2\r\n"]
+        {
             assert_eq!(all(saved), wanted, "{saved:?}");
             let utf16: Vec<u8> = "\u{feff}"
                 .chars()
@@ -74,6 +82,12 @@ mod tests {
             assert_eq!(all(utf16), wanted, "{saved:?} in UTF-16");
         }
         assert_eq!(all(""), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn lines_are_numbered_as_in_an_editor() {
+        let numbers: Vec<_> = lines(io::Cursor::new("a\r\n\r\nb\rc\n\nd")).map(|line| line.unwrap().0).collect();
+        assert_eq!(numbers, [1, 3, 4, 6]);
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! `rollcall status`: asks one node about clients, up to a thousand at a time, and prints what it says. A client that nobody
 //! could answer for makes the exit code 1; being offline does not.
 
+mod id_list;
 mod question;
 
 use crate::{cli::StatusArguments, failure::Failure, output};
+use id_list::Reading;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use question::{Answer, NoAnswer, Questioner, Together};
 use serde_json::json;
@@ -27,7 +29,13 @@ const PROGRESS_IDS_MIN: usize = 64;
 /// What stands for standard input among the ids.
 const STDIN: &str = "-";
 
+/// Warnings about single lines of the list; later ones are not printed.
+const WARNINGS_MAX: usize = 10;
+
 type Outcome = Result<Answer, NoAnswer>;
+
+/// An id as it was given, and its line if it came from standard input.
+type Given = (Option<usize>, String);
 
 /// Asks about all ids, in their order.
 pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
@@ -37,17 +45,23 @@ pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     let mut printer = Printer { json: arguments.json, widths: Vec::new(), begun: false };
     let mut failed = 0_u64;
     let mut batch = Vec::with_capacity(BATCH_IDS);
-    let mut finish = |batch: &mut Vec<String>| -> Result<(), Failure> {
-        let outcomes = ask(&questioner, batch, usize::from(arguments.concurrency), &progress);
+    let mut warnings = 0;
+    let mut warn = |warning: String| {
+        warnings += 1;
+        if warnings <= WARNINGS_MAX {
+            progress.suspend(|| output::complain(warning));
+        }
+    };
+    let mut finish = |batch: &mut Vec<Given>| -> Result<(), Failure> {
+        let query = |ids: &[String]| ask(&questioner, ids, usize::from(arguments.concurrency), &progress);
+        let (ids, outcomes) = resolve(std::mem::take(batch), query, &mut warn);
         failed += outcomes.iter().filter(|outcome| outcome.is_err()).count() as u64;
-        let printed = progress.suspend(|| printer.print(batch, &outcomes));
-        batch.clear();
-        printed
+        if ids.is_empty() { Ok(()) } else { progress.suspend(|| printer.print(&ids, &outcomes)) }
     };
     let mut bytes = 0;
     for id in ids(&arguments.ids) {
         let id = id?;
-        bytes += id.len();
+        bytes += id.1.len();
         batch.push(id);
         if batch.len() == BATCH_IDS || bytes >= BATCH_BYTES {
             finish(&mut batch)?;
@@ -66,14 +80,63 @@ pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
 }
 
 /// The ids of the command line, with the lines of standard input where `-` stands. Empty lines are skipped.
-fn ids(arguments: &[String]) -> impl Iterator<Item = Result<String, Failure>> {
-    arguments.iter().flat_map(|argument| -> Box<dyn Iterator<Item = Result<String, Failure>>> {
+fn ids(arguments: &[String]) -> impl Iterator<Item = Result<Given, Failure>> {
+    arguments.iter().flat_map(|argument| -> Box<dyn Iterator<Item = Result<Given, Failure>>> {
         if argument != STDIN {
-            return Box::new(std::iter::once(Ok(argument.clone())));
+            return Box::new(std::iter::once(Ok((None, argument.clone()))));
         }
         let lines = rollcall_text_files::lines(io::stdin().lock());
-        Box::new(lines.map(|line| line.map_err(|error| Failure::io("cannot read ids from standard input", &error))))
+        Box::new(lines.map(|line| match line {
+            Ok((number, text)) => Ok((Some(number), text)),
+            Err(error) => Err(Failure::io("cannot read ids from standard input", &error)),
+        }))
     })
+}
+
+/// Queries a batch as it was given. Lines that are not known clients are then read by [`id_list`], and queried again if
+/// that yields another id. Returns the rows to print.
+fn resolve(
+    batch: Vec<Given>,
+    query: impl Fn(&[String]) -> Vec<Outcome>,
+    mut warn: impl FnMut(String),
+) -> (Vec<String>, Vec<Outcome>) {
+    let (numbers, texts): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+    let first = query(&texts);
+    let (mut ids, mut outcomes, mut changed) = (Vec::new(), Vec::new(), Vec::new());
+    for ((number, text), mut outcome) in numbers.into_iter().zip(texts).zip(first) {
+        // 400: too long for an id, as a row with many columns can be.
+        let is_unknown = matches!(
+            &outcome,
+            Ok(Answer { epoch: None, online: false, .. }) | Err(NoAnswer::Refused { status: 400, .. })
+        );
+        let id = match number.filter(|_| is_unknown).map(|number| (number, id_list::read(number, &text))) {
+            None => text.clone(),
+            Some((_, Reading::Id(id))) => id,
+            Some((_, Reading::Blank)) => continue,
+            Some((number, Reading::Heading)) => {
+                warn(format!("line {number} ({text:?}) is skipped as a column heading"));
+                continue;
+            }
+            Some((number, Reading::Doubtful(id))) => {
+                warn(format!("line {number} ({text:?}) is read as one id; put it in double quotes if it is one"));
+                id.to_owned()
+            }
+            Some((number, Reading::Ambiguous(why))) => {
+                outcome = Err(NoAnswer::AmbiguousLine { number, why });
+                text.clone()
+            }
+        };
+        if id != text {
+            changed.push(ids.len());
+        }
+        ids.push(id);
+        outcomes.push(outcome);
+    }
+    let again: Vec<String> = changed.iter().map(|row| ids[*row].clone()).collect();
+    for (row, outcome) in changed.into_iter().zip(query(&again)) {
+        outcomes[row] = outcome;
+    }
+    (ids, outcomes)
 }
 
 fn progress(arguments: &StatusArguments) -> ProgressBar {
@@ -185,5 +248,36 @@ fn as_json(id: &str, outcome: &Outcome) -> serde_json::Value {
             "status": no_answer.status(),
             "code": no_answer.code(),
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The status column for these lines, and the warnings, where only `V1` and `a,b ` are known.
+    fn rows(lines: &[&str]) -> (Vec<String>, Vec<String>) {
+        let answer = |id: &String| {
+            let online = ["V1", "a,b "].contains(&id.as_str());
+            Ok(Answer { online, node: None, epoch: online.then_some(1), partition: None, index: None })
+        };
+        let batch = (1..).zip(lines).map(|(number, line)| (Some(number), (*line).to_owned())).collect();
+        let mut warnings = Vec::new();
+        let (ids, outcomes) = resolve(batch, |ids| ids.iter().map(answer).collect(), |warning| warnings.push(warning));
+        (ids.iter().zip(&outcomes).map(|(id, outcome)| as_row(id, outcome)[..2].join("=")).collect(), warnings)
+    }
+
+    #[test]
+    fn a_list_from_a_spreadsheet_gives_the_rows_of_a_clean_list() {
+        let (found, warnings) = rows(&["client_id", "V1 ", ";;", "\"V2\"", "\"V1\";"]);
+        assert_eq!(found, rows(&["V1", "V2", "V1"]).0);
+        assert_eq!(warnings, ["line 1 (\"client_id\") is skipped as a column heading"]);
+    }
+
+    #[test]
+    fn a_line_with_columns_is_named_unless_it_is_a_known_id() {
+        let (found, _) = rows(&["a,b ", "V1;hall 2"]);
+        assert_eq!(found[0], "a,b =online");
+        assert!(found[1].starts_with("V1;hall 2=unknown: line 2 has several columns"), "{found:?}");
     }
 }

@@ -51,6 +51,9 @@ pub(super) enum NoAnswer {
     /// The id makes a request target longer than the gateway takes, and the server knows no other way to ask.
     #[error("the id is too long for a GET")]
     TooLong,
+    /// A line of standard input is neither a known client nor a single id.
+    #[error("line {number} {why}")]
+    AmbiguousLine { number: usize, why: &'static str },
 }
 
 impl NoAnswer {

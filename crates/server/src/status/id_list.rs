@@ -1,0 +1,121 @@
+//! Lines of an id list as editors and spreadsheets save them.
+//!
+//! A client id may contain spaces, quotes and commas, so each line is first queried as it is. The rules here apply only to
+//! a line that the cluster does not know as a client.
+
+/// Column separators of CSV and TSV files.
+const SEPARATORS: [char; 3] = [',', ';', '\t'];
+/// Column headings, in lower case and without punctuation.
+const HEADINGS: [&str; 10] =
+    ["id", "ids", "client", "clients", "clientid", "clientids", "device", "devices", "deviceid", "vin"];
+
+/// How to read a line that is not a known client id.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Reading<'a> {
+    /// An id, without the padding, quotes and empty columns around it.
+    Id(String),
+    /// An id, or other text such as a title; the user gets a warning.
+    Doubtful(&'a str),
+    /// A column heading.
+    Heading,
+    /// A row of empty cells, or a spreadsheet's `sep=` line.
+    Blank,
+    /// No single id can be taken from it, for this reason.
+    Ambiguous(&'static str),
+}
+
+/// Reads the line with this number.
+pub(super) fn read(number: usize, line: &str) -> Reading<'_> {
+    let cell = line.trim_matches(|c| is_padding(c) || SEPARATORS.contains(&c));
+    if cell.is_empty() || cell == "\"\"" || (number == 1 && cell == "sep=") {
+        return Reading::Blank;
+    }
+    let letters = cell.chars().filter(|c| c.is_alphanumeric()).map(|c| c.to_ascii_lowercase());
+    if number == 1 && HEADINGS.iter().any(|heading| heading.chars().eq(letters.clone())) {
+        return Reading::Heading;
+    }
+    if let Some(id) = unquoted(cell) {
+        return if id.is_empty() { Reading::Blank } else { Reading::Id(id) };
+    }
+    if is_rounded_number(cell) {
+        Reading::Ambiguous("is a number that a spreadsheet has rounded; format the column as text and export it again")
+    } else if cell.contains(SEPARATORS) {
+        Reading::Ambiguous("has several columns; keep only the ids, or put an id with a separator in double quotes")
+    } else if cell.contains(is_unusual) {
+        Reading::Doubtful(cell)
+    } else {
+        Reading::Id(cell.to_owned())
+    }
+}
+
+/// White space, and invisible characters that come from copying text or joining files.
+fn is_padding(c: char) -> bool {
+    c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}'..='\u{200f}' | '\u{1a}')
+}
+
+/// Characters that suggest other text than an id: spaces, stray quotes, markup, terminal codes and decomposed accents.
+fn is_unusual(c: char) -> bool {
+    is_padding(c) || c.is_control() || matches!(c, '|' | '"' | '\'' | '`' | '*' | '<' | '\u{300}'..='\u{36f}')
+}
+
+/// The content of one quoted cell (RFC 4180), also in the form `="0042"` that keeps leading zeros.
+fn unquoted(cell: &str) -> Option<String> {
+    let quotes = [("\"", "\""), ("=\"", "\""), ("'", "'"), ("\u{201c}", "\u{201d}")];
+    quotes.into_iter().find_map(|(open, close)| {
+        let inner = cell.strip_prefix(open)?.strip_suffix(close)?;
+        let escaped = close.repeat(2);
+        let is_one_cell = !inner.replace(&escaped, "").contains(close);
+        is_one_cell.then(|| inner.trim_matches(is_padding).replace(&escaped, close))
+    })
+}
+
+/// Scientific notation such as `3.56938E+14`, which is what a spreadsheet makes of an IMEI.
+fn is_rounded_number(cell: &str) -> bool {
+    let is_number = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_digit() || c == '.' || c == ',');
+    cell.split_once("E+").is_some_and(|(mantissa, exponent)| is_number(mantissa) && is_number(exponent))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn padding_quotes_and_empty_columns_are_not_part_of_an_id() {
+        let lines = [
+            "V1",
+            "V1 ",
+            "\tV1\u{a0}",
+            "\u{feff}V1",
+            "\"V1\"",
+            "'V1'",
+            "=\"V1\"",
+            "V1;;",
+            ",V1",
+            "\"V1 \",",
+            "V1\u{1a}",
+        ];
+        for line in lines {
+            assert_eq!(read(2, line), Reading::Id("V1".to_owned()), "{line:?}");
+        }
+        assert_eq!(read(2, r#""CN=a,O=""b""""#), Reading::Id(r#"CN=a,O="b""#.to_owned()));
+    }
+
+    #[test]
+    fn several_columns_and_rounded_numbers_are_not_guessed_at() {
+        for line in ["V1;hall 2", "V1,2", "V1\thall", r#""V1","hall""#, "3.56938E+14", "3,56938E+14"] {
+            assert!(matches!(read(2, line), Reading::Ambiguous(_)), "{line:?}");
+        }
+        for line in ["V1 hall", "V1|hall", "'V1", "# fleet", "```csv", "za\u{308}hler"] {
+            assert_eq!(read(2, line), Reading::Doubtful(line));
+        }
+    }
+
+    #[test]
+    fn a_heading_counts_only_in_the_first_line() {
+        assert_eq!(read(1, "\"Client ID\""), Reading::Heading);
+        assert_eq!(read(2, "client_id"), Reading::Id("client_id".to_owned()));
+        for line in ["sep=;", " ", ";;", "\"\""] {
+            assert_eq!(read(1, line), Reading::Blank, "{line:?}");
+        }
+    }
+}
