@@ -76,7 +76,7 @@ impl Worker {
                 own.map_or_else(|| ClientId::new(&unnamed(request)), Ok).map_err(|_| BadClientId::TooLong)?
             }
         };
-        self.may_ask(&account, Some(&client_id), request)?;
+        self.may_connect_as(&account, &client_id, request)?;
         let from = HttpPublisher { account, client_id, source: source_address(request) };
         Ok(Announced { from, topic, parameters })
     }

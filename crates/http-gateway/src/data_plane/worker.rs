@@ -11,7 +11,10 @@ use crate::{
         status_batcher::StatusBatcher,
     },
     error_response::{Problem, options},
-    events::{access::may_read_all, streams::Streams},
+    events::{
+        access::{may_query, may_read_all},
+        streams::Streams,
+    },
     metrics::{QuestionMetrics, StatusMetrics},
     permits::Permits,
     request::{
@@ -277,7 +280,17 @@ impl Worker {
         request: &Request,
     ) -> Result<(), Problem> {
         let connecting_as = connecting_as.map(ClientId::as_str).or_else(|| own_client_id(request));
-        match self.parts.admission.may_connect(account, connecting_as, source_address(request)) {
+        may_query(&self.parts, account, connecting_as, source_address(request))
+    }
+
+    /// Publishing needs the right to connect as the client, whatever the role.
+    pub(crate) fn may_connect_as(
+        &self,
+        account: &Account,
+        client_id: &ClientId,
+        request: &Request,
+    ) -> Result<(), Problem> {
+        match self.parts.admission.may_connect(account, Some(client_id.as_str()), source_address(request)) {
             ConnectPermission::Allowed => Ok(()),
             ConnectPermission::Denied | ConnectPermission::Blocked => Err(Problem::FORBIDDEN),
         }

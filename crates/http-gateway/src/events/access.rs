@@ -12,6 +12,7 @@ use crate::{
     },
 };
 use actix_http::{Request, StatusCode};
+use rollcall_cluster::DecidedBy;
 use rollcall_contracts::{Account, Asked, ConnectPermission, Role, SourceAddress};
 use rollcall_types::ClientId;
 use std::time::{Duration, Instant};
@@ -22,6 +23,23 @@ const ALL_EVENTS: &str = "$events/#";
 /// Whether the account may read of everybody, as this client of MQTT might.
 pub(crate) fn may_read_all(parts: &Dependencies, account: &Account, client_id: &str, source: SourceAddress) -> bool {
     account.role >= Role::Viewer || parts.admission.may(account, &Asked::subscribe(client_id, ALL_EVENTS, source))
+}
+
+/// Whether the account may query presence. It needs the right to connect, or role `viewer` and no rule that denies it:
+/// that role reads the same data through the management API.
+pub(crate) fn may_query(
+    parts: &Dependencies,
+    account: &Account,
+    client_id: Option<&str>,
+    source: SourceAddress,
+) -> Result<(), Problem> {
+    let no_rule_matches =
+        || parts.admission.explain(account, &Asked::connect(client_id, source)).by == DecidedBy::Default.name();
+    match parts.admission.may_connect(account, client_id, source) {
+        ConnectPermission::Allowed => Ok(()),
+        ConnectPermission::Denied if account.role >= Role::Viewer && no_rule_matches() => Ok(()),
+        ConnectPermission::Denied | ConnectPermission::Blocked => Err(Problem::FORBIDDEN),
+    }
 }
 
 /// The reader of one stream.
@@ -90,13 +108,6 @@ impl StreamReader {
     pub(crate) async fn look(&self) -> Result<(), Problem> {
         let StreamReader { parts, credentials, .. } = self;
         let source = credentials.source;
-        let may_connect = |account: &Account, client_id: Option<&str>| match parts
-            .admission
-            .may_connect(account, client_id, source)
-        {
-            ConnectPermission::Allowed => Ok(()),
-            ConnectPermission::Denied | ConnectPermission::Blocked => Err(Problem::FORBIDDEN),
-        };
         match &self.reads {
             Reads::AsManager => {
                 let account = credentials.manager(parts).await?;
@@ -106,10 +117,12 @@ impl StreamReader {
                     Role::Viewer | Role::Operator | Role::Admin => Ok(()),
                 }
             }
-            Reads::One(client_id) => may_connect(&*credentials.account(parts).await?, Some(client_id.as_str())),
+            Reads::One(client_id) => {
+                may_query(parts, &*credentials.account(parts).await?, Some(client_id.as_str()), source)
+            }
             Reads::All { connecting_as, client_id } => {
                 let account = credentials.account(parts).await?;
-                may_connect(&account, connecting_as.as_deref())?;
+                may_query(parts, &account, connecting_as.as_deref(), source)?;
                 match may_read_all(parts, &account, client_id, source) {
                     true => Ok(()),
                     false => Err(Problem::FORBIDDEN_EVERYBODY),

@@ -73,6 +73,12 @@ fn place(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
 fn remove(arguments: &NamedArguments) -> Result<(), Failure> {
     let name = &arguments.name;
     Api::new(&arguments.api)?.delete(&path(name))?;
+    if name == "default_policy" && !arguments.api.json {
+        output::complain(
+            "connecting, publishing and subscribing now depend on the other policies and auth.policy_default_effect, for \
+             administrators too; check an account with `rollcall policies explain`",
+        );
+    }
     let removed = json!({ "name": name, "removed": true });
     output::done(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))
 }
