@@ -9,6 +9,9 @@ pub trait UserSource: Send + Sync + 'static {
     /// The user of that name.
     fn user(&self, username: &str) -> Option<User>;
 
+    /// When a user of that name was last deleted, if that is known.
+    fn last_deletion(&self, username: &str) -> Option<ClusterTime>;
+
     /// Grows with every change of users or policies, and not before the change can be read. Cheap: asked once for each
     /// request.
     fn version(&self) -> u64;

@@ -21,6 +21,7 @@ use rollcall_contracts::{
     Account, AccountOrigin, Asked, AuthError, ConnectPermission, Explanation, LeaseGate, Presented, QueryRefusal,
     Rated, Role, SourceAddress, Verdict,
 };
+use rollcall_types::ClusterTime;
 use std::sync::Arc;
 
 /// The name under which changes are recorded of whoever has proved the cluster's secret.
@@ -137,7 +138,7 @@ impl Admission {
                 let role = contract_role(user.role);
                 let account = match entry.account.role == role {
                     true => entry.account,
-                    false => Arc::new(Account::of_user(user.username, role)),
+                    false => Arc::new(Account { role, ..Account::clone(&entry.account) }),
                 };
                 self.cache.insert(*key, Verified { account: Arc::clone(&account), version, ..entry });
                 Some(account)
@@ -175,6 +176,7 @@ impl Admission {
 
         // Read before the user: a change in between leaves an entry that is already old.
         let version = self.users.version();
+        let created_after = self.users.last_deletion(username);
         let user = self.users.user(username);
         let password_hash: Option<Arc<str>> = user.as_ref().map(|user| Arc::from(&*user.password_hash));
         self.metrics.password_hashes.increment(1);
@@ -183,7 +185,8 @@ impl Admission {
         match (right, user, password_hash) {
             (true, Some(user), Some(password_hash)) => {
                 self.accepted(source, username);
-                let account = Arc::new(Account::of_user(user.username, contract_role(user.role)));
+                let account =
+                    Arc::new(Account { created_after, ..Account::of_user(user.username, contract_role(user.role)) });
                 self.cache.insert(key, Verified { account: Arc::clone(&account), version, password_hash });
                 Ok(Verdict::Accepted(account))
             }
@@ -316,6 +319,11 @@ impl rollcall_contracts::Admission for Admission {
         let certificate = account.registered_certificate.as_ref();
         certificate.is_none_or(|fingerprint| self.users.certificate_counts(fingerprint))
             && (account.origin != AccountOrigin::StoredUser || self.users.user(&account.username).is_some())
+            && !self.is_deleted(account)
+    }
+
+    fn last_deletion(&self, username: &str) -> Option<ClusterTime> {
+        self.users.last_deletion(username)
     }
 
     fn access_version(&self) -> u64 {

@@ -5,11 +5,15 @@
 //! allowed when it came. What does not belong here: who may what (`admission`), and sessions that are away in their
 //! inboxes (`away/access.rs`).
 
-use crate::{Broker, Connection, client_session::SessionIdentity};
+use crate::{
+    Broker, Connection,
+    client_session::{ClientSession, SessionIdentity},
+    sessions::store::DetachedSession,
+};
 use rollcall_contracts::{Account, Asked, ConnectPermission};
 use rollcall_routing::split_shared;
 use rollcall_session::Order;
-use rollcall_types::{ClientId, QoS};
+use rollcall_types::{ClientId, Epoch, QoS};
 use std::{net::IpAddr, sync::Arc};
 
 /// Connections that are looked at before other tasks have a turn.
@@ -25,10 +29,10 @@ impl Broker {
                 tokio::task::yield_now().await;
             }
         }
-        for (done, session) in self.subscriptions.sessions_away().into_iter().enumerate() {
+        for (done, DetachedSession(session)) in self.sessions.all().into_iter().enumerate() {
             if let Some(SessionIdentity { account, source }) = session.identity().filter(|_| !session.has_inbox()) {
                 if !self.admission.is_known(&account) {
-                    self.end_session(&session);
+                    self.end_revoked_session(&session, session.epoch());
                     continue;
                 }
                 for one in self.subscriptions.of(&session) {
@@ -51,8 +55,12 @@ impl Broker {
             let permission = self.admission.may_connect(account, Some(client_id.as_str()), connection.source);
             permission == ConnectPermission::Allowed
         };
-        if !self.admission.is_known(account) || !may_connect() {
+        let is_known = self.admission.is_known(account);
+        if !is_known || !may_connect() {
             connection.order(Order::NotAuthorized);
+            if !is_known && connection.session.is_held_by(connection.number) {
+                self.end_revoked_session(&connection.session, connection.epoch);
+            }
             return;
         }
         for one in self.subscriptions.of(&connection.session) {
@@ -60,6 +68,13 @@ impl Broker {
                 self.take_subscription(connection, &one.filter, &[]);
             }
         }
+    }
+
+    /// Ends the session of an account that no longer exists, and frees its client id.
+    fn end_revoked_session(&self, session: &Arc<ClientSession>, epoch: Epoch) {
+        // If it cannot be queued, the next CONNECT frees the id (`connect/deleted_users.rs`).
+        drop(self.store.record_session_expiry(&session.client_id, epoch, 0));
+        self.end_session(session);
     }
 
     /// The right to read is asked for what is matched: a group's name gives and takes no permission.

@@ -1,6 +1,6 @@
 //! The stored format that all members have agreed to write, and the sections that end a snapshot from format 7 on.
 
-use crate::{ClusterOutcome, ClusterState};
+use crate::{ClusterOutcome, ClusterState, DeletedUsers};
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -13,6 +13,8 @@ pub const FIRST_ADOPTED_FORMAT: u8 = 7;
 pub enum Section {
     /// The adopted format.
     Format(u8),
+    /// When user names were last deleted.
+    DeletedUsers(DeletedUsers),
 }
 
 impl ClusterState {
@@ -28,7 +30,11 @@ impl ClusterState {
     /// What a snapshot stores after the parts of format 6. Empty until a format is adopted.
     #[must_use]
     pub fn sections(&self) -> Vec<Section> {
-        self.adopted_format.map(Section::Format).into_iter().collect()
+        let mut sections: Vec<_> = self.adopted_format.map(Section::Format).into_iter().collect();
+        if !self.deleted_users.is_empty() {
+            sections.push(Section::DeletedUsers(self.deleted_users.clone()));
+        }
+        sections
     }
 
     /// Adds the sections of a snapshot.
@@ -37,6 +43,7 @@ impl ClusterState {
         for section in sections {
             match section {
                 Section::Format(version) => self.adopted_format = Some(version),
+                Section::DeletedUsers(deleted) => self.deleted_users = deleted,
             }
         }
         self

@@ -37,6 +37,7 @@ pub use access::audit::{AUDIT_RECORDS_MAX, Actor, AuditRecord};
 pub use access::certificates::{
     AUTHORITIES_MAX, Authority, CertificateState, DEVICE_CERTIFICATES_MAX, DeviceCertificate,
 };
+pub use access::deleted_users::DeletedUsers;
 pub use access::managed::{CONDITION_TAGS_MAX, Condition, Deed, Managed, ManagedChange, NOTE_BYTES_MAX, PasswordHash};
 pub use access::scram_keys::{SCRAM_KEY_BYTES, ScramKeys};
 pub use access::{AccessState, BLOCK_RULES_MAX, TOKENS_MAX};
@@ -55,8 +56,8 @@ pub use member::{DirectoryId, Member, NodeAddresses};
 pub use outcome::{ClusterOutcome, ClusterRefusal};
 pub use policy::{
     AclClaim, Action, BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CertificateFields, CompiledBlocks, CompiledPolicies,
-    DEFAULT_POLICY, DecidedBy, Decision, Effect, Network, OwnRules, Policy, PolicyError, RESERVED_TOPICS, Request,
-    RetainCondition,
+    DEFAULT_POLICY, DecidedBy, Decision, Effect, MOSQUITTO_VARIABLE_HINT, Network, OwnRules, Policy, PolicyError,
+    RESERVED_TOPICS, Request, RetainCondition, has_mosquitto_variable,
 };
 pub use redundancy::MissingRedundancy;
 pub use restore::{Restore, RestoreStep, RestoredItem};

@@ -54,6 +54,9 @@ pub struct ClusterState {
     pub(crate) users: BTreeMap<String, User>,
     pub(crate) policies: Vec<Policy>,
     pub(crate) access_revision: u64,
+    /// Stored as a section, where there is something in it.
+    #[serde(skip)]
+    pub(crate) deleted_users: crate::DeletedUsers,
     /// Stored behind all this, where there is something in it.
     #[serde(skip)]
     pub(crate) access: AccessState,
@@ -178,6 +181,10 @@ impl ClusterState {
     pub(crate) fn delete_user(&mut self, username: &str) -> Result<ClusterOutcome, ClusterRefusal> {
         self.users.remove(username).ok_or(ClusterRefusal::UnknownUser)?;
         self.forget_scram_keys(username);
+        // Earlier releases never apply an entry that follows the adoption.
+        if self.adopted_format.is_some() {
+            self.deleted_users.record(username, self.real_now());
+        }
         Ok(self.access_changed())
     }
 

@@ -24,6 +24,7 @@ mod state;
 mod stored_v1;
 mod timeline;
 mod transitions;
+mod will_owner;
 
 pub use command::{Batch, ClaimDetails, Housekeeping, Operation, PartitionCommand};
 pub use connection_facts::{ConnectionFacts, UnpackedFacts};
@@ -37,3 +38,4 @@ pub use state::{PartitionLimits, PartitionState};
 pub use stored_v1::{FeedEntryV1, PartitionStateV1};
 pub use transitions::restore::{RESTORED_EPOCHS_SKIPPED, RestoredClient};
 pub use transitions::will::OwedWill;
+pub use will_owner::{WILL_OWNER_FORMAT_VERSION, set_will_owner, split_will_owner};

@@ -143,6 +143,29 @@ fn the_snapshot_of_the_cluster_group_ends_in_sections_in_format_7() {
     assert_eq!(<ClusterState as Replicated>::decode(&stored[0]).unwrap(), state);
 }
 
+#[test]
+fn deletions_of_users_are_stored_only_after_format_7_is_adopted() {
+    let (mut state, asked) = (ClusterState::default(), BTreeSet::from([NodeId(1)]));
+    let put_and_delete = |name: &str| {
+        let user = User { username: name.to_owned(), password_hash: "$argon2id$".to_owned(), role: Role::Client };
+        [ClusterChange::PutUser(user), ClusterChange::DeleteUser { username: name.to_owned() }]
+    };
+    let changes = [ClusterChange::Form(Box::new(founding())), ClusterChange::FoundInboxes { asked: asked.clone() }]
+        .into_iter()
+        .chain(put_and_delete("before"))
+        .chain([ClusterChange::AdoptFormat { version: 7, asked }])
+        .chain(put_and_delete("after"));
+    for (index, change) in (1..).zip(changes) {
+        Replicated::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
+    }
+    let deletions = ["before", "after"].map(|name| state.deleted_users().last_deletion(name));
+    assert_eq!(deletions, [None, Some(ClusterTime(1000))]);
+    let snapshot = Replicated::encode(&state).unwrap();
+    let stored = stored_in(7, "cluster-deleted-users", &[("the state with a deleted user", snapshot.clone())]);
+    assert_eq!(hex(&snapshot), hex(&stored[0]), "it is written in another way");
+    assert_eq!(<ClusterState as Replicated>::decode(&stored[0]).unwrap(), state);
+}
+
 fn block_rule() -> BlockRule {
     BlockRule {
         name: "b".to_owned(),

@@ -199,6 +199,8 @@ impl Exchange {
         client_key.iter_mut().zip(last.proof).for_each(|(byte, proof)| *byte ^= proof);
         let is_right: bool = Sha256::digest(client_key).as_slice().ct_eq(&keys.stored_key).into();
         let admission = &self.shared.admission;
+        // Read before the user, so that a deletion in between ends the account.
+        let created_after = admission.users.last_deletion(&challenge.username);
         // The password may have been changed, or the user deleted, since the challenge.
         let present = admission.users.scram_keys(&challenge.username).filter(|present| *present == keys);
         let user = present.and_then(|_| admission.users.user(&challenge.username));
@@ -207,7 +209,7 @@ impl Exchange {
                 self.shared.metrics.accepted.increment(1);
                 admission.accepted(self.client.source, &self.name);
                 let proof = hmac(&keys.server_key, signed.as_bytes());
-                let account = Account::of_user(user.username, contract_role(user.role));
+                let account = Account { created_after, ..Account::of_user(user.username, contract_role(user.role)) };
                 let data = format!("v={}", messages::base64(&proof)).into_bytes();
                 Ok(AuthenticationStep::Success(
                     Arc::new(account).with_certificate(self.client.certificate.as_ref()),

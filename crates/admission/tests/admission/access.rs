@@ -122,6 +122,22 @@ fn a_stored_user_that_is_deleted_is_known_no_more() {
     assert!(gate.is_known(&stored), "nobody is closed because this node has not caught up");
 }
 
+#[tokio::test]
+async fn a_new_user_of_a_deleted_name_is_another_user_but_a_changed_one_is_not() {
+    let (users, gate) = admission(AdmissionConfig::default());
+    let old = Account::of_user("user0", Role::Client);
+    users.remove("user0");
+    users.put("user0", "secret0", rollcall_cluster::Role::Client);
+    // user0:secret0
+    let log_in = || gate.authenticate_basic(Some(b"Basic dXNlcjA6c2VjcmV0MA=="), HERE);
+    let new = log_in().await.unwrap();
+    assert_eq!((gate.is_known(&old), gate.is_known(&new)), (false, true));
+    users.put("user0", "secret0", rollcall_cluster::Role::Viewer);
+    let from_cache = log_in().await.unwrap();
+    users.put("user0", "se:cr:et", rollcall_cluster::Role::Viewer);
+    assert!(gate.is_known(&new) && gate.is_known(&from_cache));
+}
+
 #[test]
 fn a_token_counts_with_its_secret_until_it_expires() {
     let (users, gate) = admission(AdmissionConfig { auth_failures_per_minute: 0, ..AdmissionConfig::default() });

@@ -24,6 +24,7 @@ static HASHES: LazyLock<BTreeMap<&str, String>> = LazyLock::new(|| {
 
 pub(crate) struct Users {
     users: Mutex<BTreeMap<String, User>>,
+    deletions: Mutex<BTreeMap<String, ClusterTime>>,
     policies: Mutex<Arc<CompiledPolicies>>,
     blocks: Mutex<Arc<CompiledBlocks>>,
     tokens: Mutex<BTreeMap<String, ApiToken>>,
@@ -41,6 +42,7 @@ impl Users {
     pub(crate) fn usual() -> Arc<Users> {
         let users = Users {
             users: Mutex::default(),
+            deletions: Mutex::default(),
             policies: Mutex::new(Arc::new(CompiledPolicies::new(&[], Effect::Deny))),
             blocks: Mutex::default(),
             tokens: Mutex::default(),
@@ -105,11 +107,16 @@ impl Users {
 
     pub(crate) fn remove(&self, username: &str) {
         self.users.lock().unwrap().remove(username).unwrap();
+        self.deletions.lock().unwrap().insert(username.to_owned(), ClusterTime(self.version()));
         self.version.fetch_add(1, Ordering::SeqCst);
     }
 }
 
 impl UserSource for Users {
+    fn last_deletion(&self, username: &str) -> Option<ClusterTime> {
+        self.deletions.lock().unwrap().get(username).copied()
+    }
+
     fn cluster_id(&self) -> String {
         self.cluster_id.lock().unwrap().clone()
     }

@@ -73,17 +73,26 @@ impl Broker {
             }
             let steps: Vec<_> = sessions.iter().flat_map(|session| self.steps_against(session)).collect();
             for some in steps.chunks(AT_ONCE.into()) {
-                let proposed: Vec<_> = some.iter().map(|step| log.housekeep(group, step.clone())).collect();
+                let proposed: Vec<_> = some.iter().map(|step| self.apply_step(log, group, step.clone())).collect();
                 for outcome in join_all(proposed).await {
                     match outcome {
-                        Ok(Outcome::Ended(ended)) => self.sessions_ended(ended),
-                        Ok(Outcome::Stale) | Err(_) => is_done = false,
-                        Ok(_) => {}
+                        Some(Outcome::Ended(ended)) => self.sessions_ended(ended),
+                        Some(Outcome::Stale) | None => is_done = false,
+                        Some(_) => {}
                     }
                 }
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    /// `None` if the step must be tried again.
+    async fn apply_step(&self, log: &dyn InboxLog, group: InboxGroup, step: Housekeeping) -> Option<Outcome> {
+        // The client id is freed first: after a failure, only the inbox shows that this is still to do.
+        if let Housekeeping::Delete(client_id, epoch) = &step {
+            self.store.record_session_expiry(client_id, *epoch, 0).ok()?.await.ok()?;
+        }
+        log.housekeep(group, step).await.ok()
     }
 
     /// What the session loses by the accounts as they are known here.

@@ -1,6 +1,7 @@
 //! The way of a CONNECT on its node: admission, turn, claim, and is it still so?
 
 pub(crate) mod connection;
+mod deleted_users;
 pub(crate) mod disconnect_order;
 pub(crate) mod displaced_wills;
 pub(crate) mod enhanced;
@@ -12,6 +13,7 @@ pub(crate) mod pending_sockets;
 pub(crate) mod registry;
 pub(crate) mod sockets;
 mod untaken_wills;
+mod will_permission;
 
 use crate::{
     Broker, Connection, HeldClaim, Peer,
@@ -112,12 +114,18 @@ impl Broker {
         }
         let mut session_request = SessionRequest::of(&request, &account, peer.ip());
         let before = self.look_before(&session_request).await?;
-        let granted = self.store.claim(self.details(request, &account, peer)).await.map_err(refusal)?;
+        let granted = self.claim(&client_id, || self.details(&request, &account, peer)).await.map_err(refusal)?;
+        drop(request);
         if granted.displaced.is_some() {
             self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
         }
         let fresh = FreshClaim::new(self, client_id.clone(), granted.epoch);
         let began = granted.session.filter(|_| self.inbox_log().is_some());
+        if began.is_some_and(|began| began != granted.epoch)
+            && self.admission.last_deletion(&account.username).is_some()
+        {
+            Box::pin(self.delete_inbox_of_deleted_user(&client_id)).await?;
+        }
         let (turn, inbox) = match began {
             Some(_) => self.open_inbox(&session_request, &before, (granted, incarnation), turn).await?,
             None => (turn, None),
@@ -372,9 +380,10 @@ impl Broker {
         })
     }
 
-    fn details(&self, request: ConnectRequest, account: &Account, peer: SocketAddr) -> ClaimDetails {
+    fn details(&self, request: &ConnectRequest, account: &Account, peer: SocketAddr) -> ClaimDetails {
+        let will = request.will.clone().map(|will| self.will_to_store(will, &request.client_id, account, peer.ip()));
         ClaimDetails {
-            client_id: request.client_id,
+            client_id: request.client_id.clone(),
             username: account.username.clone(),
             protocol: request.protocol,
             clean_start: request.clean_start,
@@ -382,7 +391,7 @@ impl Broker {
             session_expiry_s: request.session_expiry_s,
             peer: peer.to_string(),
             bind_account: self.admission.bind_account(),
-            will: request.will,
+            will,
         }
     }
 }

@@ -9,7 +9,7 @@ use std::{net::IpAddr, sync::Arc};
 /// The first byte.
 const VERSION: u8 = 1;
 
-/// The user name is not here, since the inbox has it.
+/// The user name is not here, since the inbox has it. [`Account::created_after`] follows, if there is one.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     #[serde(with = "StoredRole")]
@@ -55,16 +55,21 @@ impl SessionIdentity {
             certificate: account.certificate.as_deref().cloned(),
             registered_certificate: account.registered_certificate,
         };
-        postcard::to_extend(&stored, vec![VERSION]).unwrap_or_default()
+        let bytes = postcard::to_extend(&stored, vec![VERSION]).unwrap_or_default();
+        match account.created_after {
+            Some(time) => postcard::to_extend(&time, bytes).unwrap_or_default(),
+            None => bytes,
+        }
     }
 
     /// `None` for bytes that this release cannot read. The account is fit only for questions about subscriptions.
     pub(crate) fn from_bytes(username: &str, bytes: &[u8]) -> Option<Self> {
-        let stored: Stored = postcard::from_bytes(bytes.strip_prefix(&[VERSION])?).ok()?;
+        let (stored, rest) = postcard::take_from_bytes::<Stored>(bytes.strip_prefix(&[VERSION])?).ok()?;
         let account = Account {
             username: username.to_owned(),
             role: stored.role,
             origin: stored.origin,
+            created_after: postcard::from_bytes(rest).ok(),
             superuser: stored.superuser,
             own_rules: stored.own_rules.as_deref().map(OwnRules::compile).transpose().ok()?.map(Arc::new),
             certificate: stored.certificate.map(Arc::new),
@@ -90,6 +95,13 @@ mod tests {
     #[test]
     fn a_stored_user_takes_twelve_bytes() {
         is_stored_as(Account::of_user("ada", Role::Operator), &[1, 2, 1, 0, 0, 192, 0, 2, 7, 0, 0, 0]);
+    }
+
+    #[test]
+    fn a_user_that_was_created_again_is_stored_with_the_deletion_before_it() {
+        let created_after = Some(rollcall_types::ClusterTime(300));
+        let account = Account { created_after, ..Account::of_user("ada", Role::Operator) };
+        is_stored_as(account, &[1, 2, 1, 0, 0, 192, 0, 2, 7, 0, 0, 0, 0xac, 2]);
     }
 
     #[test]

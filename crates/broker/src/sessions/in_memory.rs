@@ -78,6 +78,10 @@ impl SessionStore for MemorySessions {
         due
     }
 
+    fn all(&self) -> Vec<DetachedSession> {
+        self.0.lock().by_client.values().map(|(_, session)| session.clone()).collect()
+    }
+
     fn count(&self) -> usize {
         self.0.lock().by_client.len()
     }

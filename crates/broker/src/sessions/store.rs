@@ -82,6 +82,9 @@ pub trait SessionStore: Send + Sync + 'static {
     /// Takes out sessions whose time is over, at most so many, those due first.
     fn take_due(&self, now: BootTime, most: usize) -> Vec<DetachedSession>;
 
+    /// All of them, to check them after a change of users or policies. Never waits.
+    fn all(&self) -> Vec<DetachedSession>;
+
     /// How many there are.
     fn count(&self) -> usize;
 }

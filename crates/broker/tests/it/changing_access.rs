@@ -1,8 +1,8 @@
 //! Users, policies and block rules change while clients are connected, or away.
 
 use crate::world::{World, deliveries, message_at, now, requested, topics};
-use rollcall_session::{Order, PublishVerdict, ReasonCode, SubscribeAnswer};
-use rollcall_types::{DisconnectReason, QoS};
+use rollcall_session::{ConnectRequest, Order, PublishVerdict, ReasonCode, SubscribeAnswer};
+use rollcall_types::{DisconnectReason, Message, QoS, Will};
 use std::sync::atomic::Ordering;
 use tokio::task::JoinSet;
 
@@ -64,11 +64,23 @@ async fn the_connections_of_a_deleted_user_are_closed_and_its_sessions_end() {
     let away = world.connect_for("b", true, 100).await;
     world.subscribe_at(&away, "t", QoS::AtLeastOnce);
     away.release(DisconnectReason::ConnectionLost);
-    assert_eq!(world.broker.sessions_kept(), 1);
+    world.connect_for("not subscribed", true, 100).await.release(DisconnectReason::ConnectionLost);
+    assert_eq!(world.broker.sessions_kept(), 2);
+    world.store.expects_offline_expiry.store(true, Ordering::SeqCst);
     *world.admission.deleted.lock().unwrap() = Some("user0".to_owned());
     world.broker.access_changed().await;
     assert_eq!(held.connection().ordered(), Some(Order::NotAuthorized));
     assert_eq!(world.broker.sessions_kept(), 0);
+    let mut freed: Vec<_> = world
+        .store
+        .session_expiries
+        .lock()
+        .unwrap()
+        .iter()
+        .map(|(id, _, expiry_s)| (id.to_string(), *expiry_s))
+        .collect();
+    freed.sort();
+    assert_eq!(freed, ["a", "b", "not subscribed", "w"].map(|id| (id.to_owned(), 0)));
     let verdict = world.publish(writer.connection(), &message_at("t", QoS::AtMostOnce));
     assert_eq!(verdict, PublishVerdict::Accepted { matched: false });
 }
@@ -95,4 +107,23 @@ async fn a_session_away_loses_what_it_may_read_no_more() {
     world.publish(writer.connection(), &message_at("u", QoS::AtLeastOnce));
     let got: Vec<String> = deliveries(back.connection()).iter().map(|one| one.message.topic.clone()).collect();
     assert_eq!(got, ["t"]);
+}
+
+#[tokio::test]
+async fn a_due_will_is_checked_again_unless_this_node_has_older_rules_or_it_has_no_owner() {
+    let world = World::default();
+    world.store.stores_will_owners.store(true, Ordering::SeqCst);
+    world.admission.version.store(5, Ordering::SeqCst);
+    let given = Will { message: Message::clone(&message_at("t", QoS::AtLeastOnce)), delay_s: 0 };
+    let request = ConnectRequest { will: Some(given.clone()), ..crate::world::request("a") };
+    let _held = world.broker.connect(request, crate::world::peer()).await.unwrap();
+    let claim = world.store.asked.lock().unwrap().pop().unwrap();
+    let published = |will: &Will| world.broker.authorized_will(&claim.client_id, will);
+    let stored = claim.will.as_ref().unwrap();
+    assert_eq!(published(stored).as_ref(), Some(&given.message));
+    forbid(&world, "t");
+    assert_eq!(published(stored), None);
+    assert_eq!(published(&given).as_ref(), Some(&given.message), "stored by an earlier release");
+    world.admission.version.store(4, Ordering::SeqCst);
+    assert_eq!(published(stored), Some(given.message), "this node lags");
 }

@@ -67,6 +67,10 @@ impl SessionStore for Watched {
         self.sessions.take_due(now, most)
     }
 
+    fn all(&self) -> Vec<DetachedSession> {
+        self.sessions.all()
+    }
+
     fn count(&self) -> usize {
         self.sessions.count()
     }

@@ -5,6 +5,7 @@ pub(crate) mod account;
 pub(crate) mod api_token;
 pub(crate) mod audit;
 pub(crate) mod certificates;
+pub(crate) mod deleted_users;
 pub(crate) mod managed;
 pub(crate) mod scram_keys;
 

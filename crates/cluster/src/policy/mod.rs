@@ -228,4 +228,38 @@ impl Policy {
     pub fn validate(&self) -> Result<(), PolicyError> {
         rule::validate(self)
     }
+
+    /// The first pattern that uses Mosquitto's `%u` or `%c`, which match only themselves here. This is not part of
+    /// [`Policy::validate`], because stored and configured policies must keep their meaning.
+    #[must_use]
+    pub fn pattern_with_mosquitto_variable(&self) -> Option<&str> {
+        let patterns = self.resources.iter().chain(&self.client_id).chain(&self.username);
+        patterns.map(String::as_str).find(|pattern| has_mosquitto_variable(pattern))
+    }
+}
+
+/// What to write instead of `%u` and `%c`.
+pub const MOSQUITTO_VARIABLE_HINT: &str =
+    "%u and %c are not variables here and match only themselves; write ${Username} and ${ClientId}";
+
+/// Whether a pattern has `%u` or `%c`. Percent-encoding (`caf%c3%a9`) and words (`%used`) do not count.
+#[must_use]
+pub fn has_mosquitto_variable(pattern: &str) -> bool {
+    let mut after_variable = pattern.split('%').skip(1).filter_map(|rest| rest.strip_prefix(['u', 'c']));
+    after_variable.any(|rest| !rest.starts_with(|next: char| next.is_ascii_alphanumeric()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mosquitto_variables_are_found_but_percent_encoding_is_not() {
+        for pattern in ["%u", "sensors/%u/#", "a/%c", "dev-%c-*", "%u%c"] {
+            assert!(has_mosquitto_variable(pattern), "{pattern}");
+        }
+        for pattern in ["caf%c3%a9", "disk/%used", "100%", "u/c", "${Username}"] {
+            assert!(!has_mosquitto_variable(pattern), "{pattern}");
+        }
+    }
 }

@@ -4,6 +4,7 @@
 
 use crate::{ClientCertificate, FINGERPRINT_BYTES};
 use rollcall_cluster::{CertificateFields, OwnRules};
+use rollcall_types::ClusterTime;
 use std::sync::Arc;
 
 /// What an account may do on the management API; `Client` may only use the data plane.
@@ -41,6 +42,9 @@ pub struct Account {
     pub role: Role,
     /// Who vouches for it.
     pub origin: AccountOrigin,
+    /// For a stored user: [`crate::Admission::last_deletion`] of its name when it authenticated. A later deletion ends the
+    /// account, even if a user of that name exists again.
+    pub created_after: Option<ClusterTime>,
     /// Policies do not apply to it; only what nobody may do stays refused.
     pub superuser: bool,
     /// Rules that came with the credentials (a token's ACL claim), compiled once. They are asked before the cluster's
@@ -64,6 +68,7 @@ impl Account {
             username: username.into(),
             role,
             origin: AccountOrigin::External,
+            created_after: None,
             superuser: false,
             own_rules: None,
             certificate: None,

@@ -8,10 +8,10 @@ pub(crate) mod device_registry;
 pub(crate) mod enhanced;
 pub(crate) mod refusals;
 
-use crate::{Account, Presented};
+use crate::{Account, AccountOrigin, Presented};
 use async_trait::async_trait;
 use rollcall_cluster::Action;
-use rollcall_types::QoS;
+use rollcall_types::{ClusterTime, QoS};
 use std::{net::IpAddr, sync::Arc};
 
 /// Where a request came from.
@@ -179,6 +179,17 @@ pub trait Admission: Send + Sync + 'static {
 
     /// Whether the account is still there: a stored user may have been deleted since it connected.
     fn is_known(&self, account: &Account) -> bool;
+
+    /// When a stored user of this name was last deleted, as far as this node knows.
+    fn last_deletion(&self, _username: &str) -> Option<ClusterTime> {
+        None
+    }
+
+    /// Whether the account is a stored user with a recorded deletion. Unlike [`Admission::is_known`], this is never wrong
+    /// about a new user on a node that lags.
+    fn is_deleted(&self, account: &Account) -> bool {
+        account.origin == AccountOrigin::StoredUser && self.last_deletion(&account.username) > account.created_after
+    }
 
     /// Grows with every change of users, policies, block rules and tokens, and not before it is in force here.
     fn access_version(&self) -> u64;

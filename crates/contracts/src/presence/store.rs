@@ -1,7 +1,7 @@
 //! The replicated presence store as the broker and the gateway see it.
 
 use async_trait::async_trait;
-use rollcall_presence::{ClaimDetails, Displaced};
+use rollcall_presence::{ClaimDetails, ClientFacts, Displaced};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, LogIndex, NodeName, PartitionId};
 use std::{pin::Pin, sync::Arc, time::Instant};
 
@@ -47,6 +47,16 @@ pub trait PresenceStore: Send + Sync + 'static {
         _session_expiry_s: u32,
     ) -> Result<Recorded, ClaimError> {
         Err(ClaimError::NotServing)
+    }
+
+    /// The last claim on record for a client id. Linearizable.
+    async fn last_claim(&self, _client_id: ClientId) -> Result<Option<ClientFacts>, StatusError> {
+        Err(StatusError::NotReady)
+    }
+
+    /// Whether a will may be stored with its owner, because every node removes that before it publishes the will.
+    fn stores_will_owners(&self) -> bool {
+        false
     }
 
     /// What this node knows of a claim of its own without asking anybody; `None` when there is no cluster yet.

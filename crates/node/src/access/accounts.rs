@@ -2,16 +2,20 @@
 
 use crate::access::devices;
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use rollcall_admission::UserSource;
 use rollcall_broker::Broker;
-use rollcall_cluster::{ApiToken, CompiledBlocks, CompiledPolicies, Effect, ScramKeys, User};
+use rollcall_cluster::{ApiToken, CompiledBlocks, CompiledPolicies, Effect, MOSQUITTO_VARIABLE_HINT, ScramKeys, User};
 use rollcall_contracts::certificate_id;
 use rollcall_raft::Replication;
 use rollcall_tls::Certificates;
 use rollcall_types::ClusterTime;
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +27,8 @@ pub(crate) struct ReplicatedAccounts {
     blocks: ArcSwap<CompiledBlocks>,
     /// Revision of the state that `compiled` was made of; 0 before the first.
     revision: AtomicU64,
+    /// Tags of the policies that were reported for `%u` or `%c`. The API accepts no new ones, which bounds the set.
+    warned_policies: Mutex<BTreeSet<u64>>,
 }
 
 impl ReplicatedAccounts {
@@ -34,6 +40,7 @@ impl ReplicatedAccounts {
             compiled: ArcSwap::from_pointee(CompiledPolicies::new(&[], default_effect)),
             blocks: ArcSwap::default(),
             revision: AtomicU64::new(0),
+            warned_policies: Mutex::default(),
         };
         accounts.refresh();
         accounts
@@ -51,6 +58,13 @@ impl ReplicatedAccounts {
         let compiled = CompiledPolicies::new(applied.state.stored_policies(), self.default_effect);
         for (name, error) in compiled.problems() {
             tracing::error!(policy = %name, %error, "a stored policy cannot be used and denies what it names");
+        }
+        for policy in applied.state.policies() {
+            if let Some(pattern) = policy.pattern_with_mosquitto_variable()
+                && self.warned_policies.lock().insert(policy.tag())
+            {
+                tracing::warn!(policy = %policy.name, pattern, "{MOSQUITTO_VARIABLE_HINT}");
+            }
         }
         self.compiled.store(Arc::new(compiled));
         self.blocks.store(Arc::new(CompiledBlocks::new(applied.state.access().block_rules().values())));
@@ -70,6 +84,10 @@ impl ReplicatedAccounts {
 impl UserSource for ReplicatedAccounts {
     fn user(&self, username: &str) -> Option<User> {
         self.replication.groups().cluster().replica().read().state.user(username).cloned()
+    }
+
+    fn last_deletion(&self, username: &str) -> Option<ClusterTime> {
+        self.replication.groups().cluster().replica().read().state.deleted_users().last_deletion(username)
     }
 
     fn version(&self) -> u64 {

@@ -308,6 +308,13 @@ impl Findings {
             if let Some(ip) = policy.ip.as_deref().filter(|ip| !is_address_or_block(ip)) {
                 self.refuse(format!("{place}.ip must be an address or a block such as 10.0.0.0/8, not {ip:?}"));
             }
+            let mut patterns = policy.resources.iter().chain(&policy.client_id).chain(&policy.username);
+            if let Some(pattern) = patterns.find(|pattern| rollcall_cluster::has_mosquitto_variable(pattern)) {
+                self.warn(format!(
+                    "{place} has the pattern {pattern:?}: {}",
+                    rollcall_cluster::MOSQUITTO_VARIABLE_HINT
+                ));
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 //!
 //! What does not belong here: when an ending owes a will (that is `ending.rs`), and how a will is published.
 
-use crate::{PartitionState, Transition, record::Presence};
+use crate::{PartitionState, Transition, record::Presence, split_will_owner};
 use rollcall_types::{ClientId, ClusterTime, Epoch, Owner, Will};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -60,12 +60,13 @@ impl PartitionState {
     #[must_use]
     pub fn will_of(&self, client_id: &str) -> Option<OwedWill> {
         let record = self.record(client_id)?;
+        let as_given = |will: &Will| Will { message: split_will_owner(will).0, delay_s: will.delay_s };
         if let Some(will) = record.will() {
-            return Some(OwedWill { will: will.clone(), due: None });
+            return Some(OwedWill { will: as_given(will), due: None });
         }
         let due = record.will_due()?;
         let waiting = self.wills.by_due.get(&(due, record.epoch()))?;
-        Some(OwedWill { will: Will::clone(&waiting.will), due: Some(due) })
+        Some(OwedWill { will: as_given(&waiting.will), due: Some(due) })
     }
 
     /// Moves wills whose time has come to the feed, the first due first, at most `limit`.

@@ -4,7 +4,11 @@
 use crate::{
     config::{NOTIFY_WITHIN, NOTIFYING_MAX, OPERATION_BYTES_MAX},
     groups::Groups,
-    reads::{displaced::notify, reader::Reader},
+    reads::{
+        displaced::notify,
+        presence_reads::{Look, PresenceReads, SeenWhat},
+        reader::Reader,
+    },
     writes::{
         encoded_size::claim_bytes,
         operations::{GUARDED_CLAIMS, OperationQueue, Outstanding, Queued},
@@ -16,7 +20,7 @@ use rollcall_contracts::{
     ClaimError, ClaimGranted, ClaimKnown, EndingKind, PresenceStore, Recorded, StatusAnswer, StatusError, StatusInbox,
     trace,
 };
-use rollcall_presence::{ClaimDetails, Displaced};
+use rollcall_presence::{ClaimDetails, ClientFacts, Displaced, WILL_OWNER_FORMAT_VERSION};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, Owner, PartitionId};
 use std::{
     sync::Arc,
@@ -187,6 +191,19 @@ impl PresenceStore for PresenceClient {
         }
         let client = client_id.clone();
         self.record(client_id, |reply| Queued::SessionExpiry { client_id: client, epoch, session_expiry_s, reply })
+    }
+
+    async fn last_claim(&self, client_id: ClientId) -> Result<Option<ClientFacts>, StatusError> {
+        self.groups.answering()?;
+        let reads = PresenceReads { groups: Arc::clone(&self.groups), reader: Arc::clone(&self.reader) };
+        match reads.ask(self.groups.partition_of(&client_id), Look::Client(client_id)).await?.what {
+            SeenWhat::Client(client) => Ok(client.map(|(facts, _)| facts)),
+            _ => Err(StatusError::NoQuorum),
+        }
+    }
+
+    fn stores_will_owners(&self) -> bool {
+        self.groups.writes(WILL_OWNER_FORMAT_VERSION)
     }
 
     fn claim_known(&self, client_id: &ClientId, epoch: Epoch) -> Option<ClaimKnown> {

@@ -34,7 +34,12 @@ impl FeedReader {
     /// A will is due. Where a claim has displaced its connection, it is for the node of that claim to publish.
     fn will_due(&self, partition: PartitionId, entry: &FeedEntry, next: Option<&Arc<FeedEntry>>) {
         let Transition::WillDue(will) = &entry.transition else { return };
-        let message = Arc::new(will.message.clone());
+        let Some(message) = self.broker.authorized_will(&entry.client_id, will).map(Arc::new) else {
+            if self.groups.handle(GroupId::partition(partition)).is_some_and(|own| own.is_leader()) {
+                self.broker.count_unauthorized_will(&entry.client_id);
+            }
+            return;
+        };
         // Releases that do not read this version leave it to everybody.
         let next = next.filter(|_| self.groups.writes(LIVENESS_FORMAT_VERSION));
         match next.filter(|next| has_fired(next, entry)).map(|claim| claim.owner.node) {

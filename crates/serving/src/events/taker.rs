@@ -158,7 +158,8 @@ impl Taker {
                 Transition::Disconnected(_) => self.event(partition, entry, disconnected),
                 Transition::WillDue(will) => {
                     take.over.push((entry.client_id.clone(), entry.epoch));
-                    Some(Broker::will_to_take(&entry.client_id, &will.message))
+                    let message = self.broker.authorized_will(&entry.client_id, will);
+                    message.map(|message| Broker::will_to_take(&entry.client_id, &message))
                 }
             });
         }

@@ -94,6 +94,8 @@ pub(crate) struct FakeAdmission {
     pub(crate) forbidden: Mutex<Option<String>>,
     /// The user of that name is there no more.
     pub(crate) deleted: Mutex<Option<String>>,
+    /// If set, accounts are stored users, and every name was last deleted then.
+    pub(crate) last_deletion: Mutex<Option<rollcall_types::ClusterTime>>,
     pub(crate) version: AtomicU64,
     pub(crate) over_quota: AtomicBool,
     pub(crate) charged: AtomicUsize,
@@ -116,8 +118,13 @@ impl Admission for FakeAdmission {
 
     async fn authenticate_mqtt(&self, presented: &Presented<'_>) -> Result<Arc<Account>, AuthError> {
         self.authenticated.fetch_add(1, Ordering::SeqCst);
+        let created_after = *self.last_deletion.lock().unwrap();
         match *self.auth_error.lock().unwrap() {
             Some(error) => Err(error),
+            None if created_after.is_some() => Ok(Arc::new(Account {
+                created_after,
+                ..Account::of_user(presented.username.unwrap_or_default(), Role::Client)
+            })),
             None => Ok(Arc::new(Account {
                 expires_at_ms: *self.expires_at_ms.lock().unwrap(),
                 ..Account::new(presented.username.unwrap_or_default(), Role::Client)
@@ -144,6 +151,10 @@ impl Admission for FakeAdmission {
 
     fn is_known(&self, account: &Account) -> bool {
         self.deleted.lock().unwrap().as_ref().is_none_or(|one| *one != account.username)
+    }
+
+    fn last_deletion(&self, _: &str) -> Option<rollcall_types::ClusterTime> {
+        *self.last_deletion.lock().unwrap()
     }
 
     fn access_version(&self) -> u64 {

@@ -25,6 +25,9 @@ pub(crate) struct FakeStore {
     pub(crate) releases: Mutex<Vec<(ClientId, Epoch, DisconnectReason)>>,
     pub(crate) abandoned: AtomicUsize,
     pub(crate) all_released: AtomicBool,
+    /// The test ends a session whose claim is already released.
+    pub(crate) expects_offline_expiry: AtomicBool,
+    pub(crate) stores_will_owners: AtomicBool,
     /// Epochs of claims made on other nodes.
     pub(crate) elsewhere: Mutex<BTreeMap<ClientId, Epoch>>,
     /// The session that each claim names.
@@ -51,6 +54,8 @@ impl Default for FakeStore {
             releases: Mutex::default(),
             abandoned: AtomicUsize::new(0),
             all_released: AtomicBool::new(true),
+            expects_offline_expiry: AtomicBool::new(false),
+            stores_will_owners: AtomicBool::new(false),
             elsewhere: Mutex::default(),
             displaced: Mutex::default(),
             session: Mutex::default(),
@@ -149,12 +154,17 @@ impl PresenceStore for FakeStore {
         epoch: Epoch,
         session_expiry_s: u32,
     ) -> Result<KeepAliveRecorded, ClaimError> {
-        assert_eq!(self.releases.lock().unwrap().iter().find(|(_, released, _)| *released == epoch), None, "too late");
+        let is_released = self.releases.lock().unwrap().iter().any(|(_, released, _)| *released == epoch);
+        assert!(!is_released || self.expects_offline_expiry.load(Ordering::SeqCst), "too late");
         let recorded = (client_id.clone(), epoch, session_expiry_s);
         let mut expiries = self.session_expiries.lock().unwrap();
         let changes = !expiries.contains(&recorded);
         expiries.push(recorded);
         Ok(Box::pin(async move { Ok(changes) }))
+    }
+
+    fn stores_will_owners(&self) -> bool {
+        self.stores_will_owners.load(Ordering::SeqCst)
     }
 
     async fn status(&self, client_id: ClientId) -> Result<StatusAnswer, StatusError> {

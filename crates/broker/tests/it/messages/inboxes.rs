@@ -65,6 +65,17 @@ impl Node {
 }
 
 #[tokio::test]
+async fn a_new_user_does_not_resume_the_inbox_of_a_deleted_user_of_the_same_name() {
+    let node = Node::new(Some(Epoch(1)));
+    for (deleted_at, resumes) in [(1, false), (1, true), (2, false), (2, true)] {
+        *node.world.admission.last_deletion.lock().unwrap() = Some(rollcall_types::ClusterTime(deleted_at));
+        let held = node.connect().await;
+        assert_eq!(held.session_present(), resumes, "deleted at {deleted_at}");
+        held.release(DisconnectReason::ConnectionLost);
+    }
+}
+
+#[tokio::test]
 async fn a_publisher_is_acknowledged_after_the_commit_and_the_subscriber_gets_one_copy() {
     let node = Node::new(Some(Epoch(1)));
     let held = node.connect().await;

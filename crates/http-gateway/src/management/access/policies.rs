@@ -7,7 +7,7 @@ use crate::management::{
 use crate::{error_response::Problem, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::{Action, Effect, ManagedChange, Policy, PolicyError, RetainCondition};
+use rollcall_cluster::{Action, Effect, MOSQUITTO_VARIABLE_HINT, ManagedChange, Policy, PolicyError, RetainCondition};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -109,6 +109,10 @@ pub(in crate::management) async fn put(
         retain: given.retain,
     };
     policy.validate().map_err(|error| Problem::invalid("invalid_policy", sentence(&error)))?;
+    // A stored policy may be written back unchanged, so that an exported list can still be applied.
+    if policy.pattern_with_mosquitto_variable().is_some() && !call.look(|state| state.policies().contains(&policy))? {
+        return Err(Problem::invalid("invalid_policy", MOSQUITTO_VARIABLE_HINT));
+    }
     let exists = call.look(|state| state.policies().iter().any(|present| present.name == name))?;
     call.change(only_if, ManagedChange::PutPolicy(Box::new(policy))).await?;
     shown(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &name)

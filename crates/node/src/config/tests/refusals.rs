@@ -270,6 +270,10 @@ fn what_is_probably_not_meant_is_warned_of() {
         (three.to_owned(), "cluster.expect_nodes is 1 while cluster.seeds names 3 nodes"),
         (format!("{three}expect_nodes = 3\nreplicas = 5"), "each partition has 3 copies until more join"),
         (format!("{three}expect_nodes = 3\nreplicas = 2"), "an even number survives no more failures than 1"),
+        (
+            "[[auth.bootstrap_policies]]\nname = \"p\"\nactions = [\"sub\"]\nresources = [\"a/%u\"]".to_owned(),
+            "write ${Username} and ${ClientId}",
+        ),
     ] {
         let warnings = load(&text, &[]).unwrap().warnings;
         assert_eq!(warnings.len(), 1, "{text}: {warnings:?}");

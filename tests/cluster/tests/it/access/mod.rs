@@ -1,8 +1,10 @@
 //! Users, policies and block rules are changed at one node, hold at once on all, and act on who is connected already.
 
 pub(crate) mod authenticators;
+mod deleted_users;
 pub(crate) mod flood;
 pub(crate) mod limits;
+mod policies;
 pub(crate) mod quota;
 pub(crate) mod quota_grants;
 pub(crate) mod quota_messages;

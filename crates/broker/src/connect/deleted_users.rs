@@ -1,0 +1,55 @@
+//! What a deleted user left behind neither blocks a CONNECT nor is resumed by it, even before the background check
+//! (`away/access.rs`) has removed it.
+
+use crate::{Broker, client_session::SessionIdentity};
+use rollcall_contracts::{ClaimError, ClaimGranted};
+use rollcall_inbox::SessionView;
+use rollcall_presence::ClaimDetails;
+use rollcall_session::ConnectRefusal;
+use rollcall_types::ClientId;
+
+impl Broker {
+    /// Claims the client id, and takes it from a deleted user if necessary.
+    pub(super) async fn claim(
+        &self,
+        client_id: &ClientId,
+        details: impl Fn() -> ClaimDetails,
+    ) -> Result<ClaimGranted, ClaimError> {
+        let result = self.store.claim(details()).await;
+        if result == Err(ClaimError::OtherAccount)
+            && Box::pin(self.free_id_of_deleted_user(client_id)).await == Some(true)
+        {
+            return self.store.claim(details()).await;
+        }
+        result
+    }
+
+    /// Frees a client id that is bound only by the session of a deleted user. True if a claim is worth another try.
+    async fn free_id_of_deleted_user(&self, client_id: &ClientId) -> Option<bool> {
+        let holder = self.store.last_claim(client_id.clone()).await.ok()??;
+        if holder.online() || self.admission.last_deletion(&holder.username).is_none() {
+            return Some(false);
+        }
+        let session = self.session_in_inbox(client_id).await.ok()?;
+        if session.is_some_and(|session| *session.username == *holder.username && !self.is_of_deleted_user(&session)) {
+            return Some(false);
+        }
+        // Also if it changes nothing: the background check may have been faster.
+        self.store.record_session_expiry(client_id, holder.epoch, 0).ok()?.await.ok().map(|_| true)
+    }
+
+    /// Deletes the client's inbox if it belongs to a deleted user. Claims and inboxes compare users only by name.
+    pub(super) async fn delete_inbox_of_deleted_user(&self, client_id: &ClientId) -> Result<(), ConnectRefusal> {
+        let unavailable = |_| ConnectRefusal::SessionsUnavailable;
+        let session = self.session_in_inbox(client_id).await.map_err(unavailable)?;
+        if let Some(session) = session.filter(|session| self.is_of_deleted_user(session)) {
+            self.delete_in_inbox(client_id, session.epoch).await.map_err(unavailable)?;
+        }
+        Ok(())
+    }
+
+    fn is_of_deleted_user(&self, session: &SessionView) -> bool {
+        let identity = SessionIdentity::from_bytes(&session.username, &session.identity);
+        identity.is_some_and(|identity| self.admission.is_deleted(&identity.account))
+    }
+}

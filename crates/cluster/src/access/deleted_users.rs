@@ -1,0 +1,71 @@
+//! When each user name was last deleted. This tells a user from an earlier one of the same name: an account records the
+//! value when it authenticates, and belongs to a deleted user once the value is greater.
+
+use crate::{ClusterState, state::USERS_MAX};
+use rollcall_types::ClusterTime;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Names that are remembered; the oldest deletion is dropped first. Part of the replicated rules.
+const DELETED_USERS_MAX: usize = USERS_MAX;
+
+/// The last deletion of each name, in real time. Unlike a log index, that keeps growing after a restore.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+pub struct DeletedUsers(BTreeMap<String, ClusterTime>);
+
+impl DeletedUsers {
+    /// When a user of this name was last deleted, if that is known.
+    #[must_use]
+    pub fn last_deletion(&self, username: &str) -> Option<ClusterTime> {
+        self.0.get(username).copied()
+    }
+
+    /// Whether no deletion is recorded.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn record(&mut self, username: &str, now: ClusterTime) {
+        let before = self.last_deletion(username);
+        if before.is_none()
+            && self.0.len() >= DELETED_USERS_MAX
+            && let Some(oldest) = self.0.iter().min_by_key(|(_, at)| **at).map(|(name, _)| name.clone())
+        {
+            self.0.remove(&oldest);
+        }
+        self.0.insert(username.to_owned(), before.map_or(now, |before| now.max(before.plus_ms(1))));
+    }
+}
+
+impl ClusterState {
+    /// The deletions since the cluster writes format version 7.
+    #[must_use]
+    pub fn deleted_users(&self) -> &DeletedUsers {
+        &self.deleted_users
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_deletion_of_a_name_is_later_than_the_last_even_if_the_clock_is_not() {
+        let mut deleted = DeletedUsers::default();
+        for (now, recorded) in [(100, 100), (100, 101), (5, 102), (200, 200)] {
+            deleted.record("ada", ClusterTime(now));
+            assert_eq!(deleted.last_deletion("ada"), Some(ClusterTime(recorded)));
+        }
+        assert_eq!(deleted.last_deletion("bob"), None);
+    }
+
+    #[test]
+    fn the_oldest_deletion_is_dropped_at_the_limit() {
+        let mut deleted = DeletedUsers::default();
+        for number in 0..=DELETED_USERS_MAX as u64 {
+            deleted.record(&number.to_string(), ClusterTime(number));
+        }
+        assert_eq!((deleted.0.len(), deleted.last_deletion("0")), (DELETED_USERS_MAX, None));
+    }
+}
