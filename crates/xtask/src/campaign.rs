@@ -21,10 +21,11 @@ const SEEDS_APART: u64 = 1_000_000;
 
 /// The parts of a round: a name, and the command with its arguments. What draws by chance draws anew each time; `SEED` stands for
 /// the first of seeds that no round had before.
-const PARTS: [(&str, &[&str]); 15] = [
+const PARTS: [(&str, &[&str]); 16] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
     ("raft", &["raft-simulate", "--seeds", "500", "--first", "SEED"]),
+    ("model", &["model", "--seeds", "20", "--first", "SEED"]),
     ("properties", &["properties"]),
     ("malformed", &["fuzz", "--seconds", "120"]),
     ("chaos", &["chaos"]),

@@ -4,7 +4,8 @@
 //! `cargo xtask console` the console in a browser, and `cargo xtask openapi` a node what its management API says of itself;
 //! `cargo xtask suites` runs third-party MQTT suites; `cargo xtask simulate` and `cargo xtask raft-simulate` run many seeds of
 //! the simulated rules and of the simulated raft crate; `cargo xtask properties` draws new cases for the property tests, and
-//! `cargo xtask fuzz` tries malformed input; `cargo xtask campaign` runs all of these, one after the other, and writes a report.
+//! `cargo xtask fuzz` tries malformed input; `cargo xtask model` checks real nodes against a reference model;
+//! `cargo xtask campaign` runs all of these, one after the other, and writes a report.
 //!
 //! What does not belong here: a rule of the project. Those are tests; this only says in which order things run.
 
@@ -86,6 +87,18 @@ enum Command {
         #[arg(long, default_value_t = 0)]
         first: u64,
         /// Run this seed alone, to see a failure again.
+        #[arg(long, conflicts_with_all = ["seeds", "first"])]
+        seed: Option<u64>,
+    },
+    /// Run generated client and operator operations on three nodes, and check every message against a reference model.
+    Model {
+        /// How many seeds.
+        #[arg(long, default_value_t = 20)]
+        seeds: u64,
+        /// The first of them; a new one each time by default.
+        #[arg(long)]
+        first: Option<u64>,
+        /// Run only this seed, to reproduce a failure.
         #[arg(long, conflicts_with_all = ["seeds", "first"])]
         seed: Option<u64>,
     },
@@ -217,6 +230,10 @@ fn main() -> ExitCode {
         }
         Command::Simulate { seeds, first, seed } => (plan::simulate(first, seeds, seed), false),
         Command::RaftSimulate { seeds, first, seed } => (plan::raft_simulate(first, seeds, seed), false),
+        Command::Model { seed: Some(seed), .. } => (plan::model(seed, 1), false),
+        Command::Model { seeds, first, seed: None } => {
+            (plan::model(first.unwrap_or_else(plan::new_seed), seeds), false)
+        }
         Command::Properties { test, cases } => (plan::properties(test, cases), false),
         Command::Fuzz { target, seconds, seed } => (plan::fuzz(target.as_deref(), seconds, seed), false),
         Command::Suites { paho, mosquitto } => (plan::suites(&paho, &mosquitto), false),

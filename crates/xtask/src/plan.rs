@@ -214,6 +214,18 @@ pub(crate) fn storm(clients: u32, events: u64) -> Vec<Step> {
     steps
 }
 
+/// The model-based scenario with these seeds. It bounds each of its steps itself.
+pub(crate) fn model(first: u64, seeds: u64) -> Vec<Step> {
+    let mut steps = cluster(Some("model::generated_operations"));
+    if let Some(run) = steps.last_mut() {
+        run.cargo.extend(["--", "--nocapture"].map(str::to_owned));
+        run.bound = Bound::None;
+        run.environment =
+            vec![("ROLLCALL_MODEL_FIRST", first.to_string()), ("ROLLCALL_MODEL_SEEDS", seeds.to_string())];
+    }
+    steps
+}
+
 /// Seeds of faults over whole members.
 pub(crate) fn simulate(first: u64, seeds: u64, seed: Option<u64>) -> Vec<Step> {
     let repair = "run a failing one again with --seed, and find its cause";

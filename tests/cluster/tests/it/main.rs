@@ -14,6 +14,7 @@ mod faults;
 mod inboxes;
 mod interop;
 mod messages;
+mod model;
 mod operating;
 mod presence;
 mod soak;

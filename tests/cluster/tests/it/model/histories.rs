@@ -1,0 +1,197 @@
+//! Tests of the reference model: it accepts what the manual allows, and reports each kind of fault.
+
+use super::history::{Counters, Event, Message, MessageId};
+use super::plan::{CONNECTED_EXTRA, ClientId, QUEUE_LIMIT, QueueFull};
+use super::reference::Model;
+use super::violation::Rule;
+use std::ops::Range;
+
+const LIMIT: usize = QUEUE_LIMIT as usize;
+/// Persistent sessions.
+const READER: ClientId = 0;
+const OTHER: ClientId = 1;
+const WRITER: ClientId = 2;
+const TENANT: ClientId = 4;
+const CLEAN: ClientId = 6;
+const GROUP: &str = "$share/g/t";
+
+/// Writes a history in which all messages go to the topic `t`.
+struct Script(Model);
+
+impl Script {
+    fn new(queue_full: QueueFull, subscriptions: &[(ClientId, &'static str, u8)]) -> Self {
+        let mut script = Script(Model::new(queue_full));
+        [READER, OTHER, WRITER, TENANT, CLEAN].into_iter().for_each(|client| script.connect(client, false));
+        subscriptions.iter().for_each(|(client, filter, qos)| script.subscribe(*client, filter, *qos));
+        script
+    }
+
+    fn with(subscriptions: &[(ClientId, &'static str, u8)]) -> Self {
+        Script::new(QueueFull::DropNewest, subscriptions)
+    }
+
+    fn connect(&mut self, client: ClientId, present: bool) {
+        self.0.apply(Event::Connected { client, clean_start: false, present, user: 0, uncertain: false });
+    }
+
+    fn subscribe(&mut self, client: ClientId, filter: &'static str, qos: u8) {
+        self.0.apply(Event::Subscribing { client, filter, qos });
+        self.0.apply(Event::Subscribed { client, filter, qos });
+    }
+
+    fn send(&mut self, message: Message) -> MessageId {
+        self.0.apply(Event::Publishing(Message { publisher: WRITER, topic: "t".to_owned(), ..message }));
+        self.0.messages.len() - 1
+    }
+
+    fn publish(&mut self, qos: u8, count: usize) {
+        for _ in 0..count {
+            let id = self.send(Message { qos, ..Message::default() });
+            self.0.apply(Event::Acknowledged(id));
+        }
+    }
+
+    fn receive(&mut self, client: ClientId, qos: u8, messages: Range<MessageId>) {
+        messages.for_each(|message| self.0.apply(Event::Received { client, message, qos, retain: false }));
+    }
+
+    fn verdict(self) -> Vec<(Rule, usize)> {
+        self.verdict_with(Counters::default())
+    }
+
+    fn verdict_with(mut self, counters: Counters) -> Vec<(Rule, usize)> {
+        self.0.apply(Event::Checkpoint(counters));
+        self.0.violations.counts().map(|(rule, _, count)| (rule, count)).collect()
+    }
+}
+
+fn full(count: usize) -> Counters {
+    Counters { full: count, ..Counters::default() }
+}
+
+#[test]
+fn a_message_is_owed_only_if_it_was_sent_after_suback_and_acknowledged_before_unsubscribe() {
+    let mut script = Script::with(&[]);
+    script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1 });
+    let early = script.send(Message { qos: 1, ..Message::default() });
+    script.0.apply(Event::Subscribed { client: READER, filter: "t", qos: 1 });
+    script.0.apply(Event::Acknowledged(early));
+    script.publish(1, 1);
+    let late = script.send(Message { qos: 1, ..Message::default() });
+    script.0.apply(Event::Unsubscribing { client: READER, filter: "t" });
+    script.0.apply(Event::Acknowledged(late));
+    assert_eq!(script.verdict(), [(Rule::Lost, 1)]);
+}
+
+#[test]
+fn a_message_may_follow_unsuback_only_if_it_was_sent_before() {
+    let mut script = Script::with(&[(READER, "#", 1)]);
+    script.0.apply(Event::Unsubscribing { client: READER, filter: "#" });
+    script.publish(1, 1);
+    script.0.apply(Event::Unsubscribed { client: READER, filter: "#" });
+    script.publish(1, 1);
+    script.receive(READER, 1, 0..2);
+    assert_eq!(script.verdict(), [(Rule::NotSubscribed, 1)]);
+}
+
+#[test]
+fn a_change_of_qos_excuses_no_loss_while_the_connection_lasts() {
+    for (reconnects, verdict) in [(false, vec![(Rule::Lost, 1)]), (true, vec![])] {
+        let mut script = Script::with(&[(READER, "t", 0)]);
+        script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1 });
+        script.publish(1, 1);
+        script.0.apply(Event::Subscribed { client: READER, filter: "t", qos: 1 });
+        if reconnects {
+            script.0.apply(Event::Lost(READER));
+            script.connect(READER, true);
+        }
+        assert_eq!(script.verdict(), verdict);
+    }
+}
+
+#[test]
+fn a_full_queue_excuses_only_counted_drops_beyond_its_limit() {
+    let verdict = |queue_full, received, counters| {
+        let mut script = Script::new(queue_full, &[(READER, "t", 1)]);
+        script.0.apply(Event::Leaving(READER));
+        script.publish(1, LIMIT + 5);
+        script.connect(READER, true);
+        script.receive(READER, 1, 0..received);
+        script.verdict_with(counters)
+    };
+    assert_eq!(verdict(QueueFull::DropNewest, LIMIT, full(5)), []);
+    assert_eq!(verdict(QueueFull::DropNewest, LIMIT, full(4)), [(Rule::Uncounted, 1)]);
+    let uncounted_by_session = Counters { sessions: [(READER, 4)].into(), ..full(5) };
+    assert_eq!(verdict(QueueFull::DropNewest, LIMIT, uncounted_by_session), [(Rule::Uncounted, 1)]);
+    assert_eq!(verdict(QueueFull::DropOldest, LIMIT - 2, full(7)), [(Rule::Lost, 2)]);
+    assert_eq!(verdict(QueueFull::Reject, LIMIT, full(5)), [(Rule::Lost, 5)]);
+}
+
+#[test]
+fn a_group_keeps_its_backlog_when_a_member_goes_offline() {
+    let count = LIMIT * 3 + CONNECTED_EXTRA as usize;
+    let mut script = Script::with(&[(READER, GROUP, 1), (OTHER, GROUP, 1)]);
+    script.publish(1, count);
+    script.0.apply(Event::Leaving(READER));
+    script.receive(OTHER, 1, 0..count - 10);
+    script.connect(READER, true);
+    script.receive(READER, 1, count - 10..count - 3);
+    assert_eq!(script.verdict_with(full(3)), [(Rule::Lost, 3)]);
+}
+
+#[test]
+fn an_expired_message_must_be_counted() {
+    for (expired, verdict) in [(1, vec![]), (0, vec![(Rule::Uncounted, 1)])] {
+        let mut script = Script::with(&[(READER, "t", 1)]);
+        let id = script.send(Message { qos: 1, expires: true, ..Message::default() });
+        script.0.apply(Event::Acknowledged(id));
+        assert_eq!(script.verdict_with(Counters { expired, ..Counters::default() }), verdict);
+    }
+}
+
+#[test]
+fn messages_may_end_with_their_session_and_a_new_user_inherits_none() {
+    for (present, verdict) in [(false, vec![]), (true, vec![(Rule::SessionInherited, 1)])] {
+        let mut script = Script::with(&[(TENANT, "t", 1), (CLEAN, "t", 1)]);
+        script.publish(1, 1);
+        script.0.apply(Event::Leaving(CLEAN));
+        script.0.apply(Event::DeletingUser);
+        script.0.apply(Event::Lost(TENANT));
+        script.0.apply(Event::Connected { client: TENANT, clean_start: false, present, user: 1, uncertain: false });
+        assert_eq!(script.verdict(), verdict);
+    }
+}
+
+#[test]
+fn a_persistent_session_must_resume() {
+    let mut script = Script::with(&[]);
+    script.0.apply(Event::Lost(READER));
+    script.connect(READER, false);
+    assert_eq!(script.verdict(), [(Rule::SessionLost, 1)]);
+}
+
+#[test]
+fn qos_2_reaches_a_persistent_session_or_group_once() {
+    for (filter, second, qos, duplicates) in
+        [("t", READER, 2, 1), ("t", READER, 1, 0), (GROUP, OTHER, 2, 1), (GROUP, CLEAN, 2, 0)]
+    {
+        let mut script = Script::with(&[(READER, filter, qos), (second, filter, qos)]);
+        script.publish(2, 1);
+        script.receive(READER, qos, 0..1);
+        script.receive(second, qos, 0..1);
+        assert_eq!(script.verdict(), vec![(Rule::Duplicated, 1); duplicates], "{filter} for {second} at QoS {qos}");
+    }
+}
+
+#[test]
+fn the_will_of_a_takeover_comes_first() {
+    for (order, verdict) in [([0, 1], vec![]), ([1, 0], vec![(Rule::WillOrder, 1)])] {
+        let mut script = Script::with(&[(READER, "t", 1)]);
+        let will = script.send(Message { qos: 1, will: true, ..Message::default() });
+        let message = script.send(Message::default());
+        script.0.apply(Event::Acknowledged(will));
+        script.0.apply(Event::TookOver { will, message });
+        order.into_iter().for_each(|id| script.receive(READER, u8::from(id == will), id..id + 1));
+        assert_eq!(script.verdict(), verdict);
+    }
+}
