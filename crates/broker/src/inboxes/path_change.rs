@@ -40,11 +40,11 @@ impl Broker {
                 broker.flush_path_to_inbox(link.group.id).await;
             }
             // A policy or an operator may have removed one meanwhile.
-            subscriptions.retain(|one| broker.subscriptions.has(&session, &one.filter));
+            subscriptions.retain(|one| broker.subscriptions.contains(&session, &one.filter));
             let filters: Vec<String> = subscriptions.iter().map(|one| one.filter.clone()).collect();
             let written = broker.subscribe_inbox(link, subscriptions);
             let removed: Vec<String> =
-                filters.iter().filter(|filter| !broker.subscriptions.has(&session, filter)).cloned().collect();
+                filters.iter().filter(|filter| !broker.subscriptions.contains(&session, filter)).cloned().collect();
             if !removed.is_empty() {
                 drop(link.propose(Operation::Unsubscribe(link.attachment, removed)));
             }
@@ -74,7 +74,7 @@ impl Broker {
         self.handovers.spawn(async move {
             let Some(link) = &session.inbox else { return };
             broker.flush_path_to_inbox(link.group.id).await;
-            filters.retain(|filter| !broker.subscriptions.has(&session, filter));
+            filters.retain(|filter| !broker.subscriptions.contains(&session, filter));
             drop(link.propose(Operation::Unsubscribe(link.attachment, filters)));
             drop(proposed);
         });

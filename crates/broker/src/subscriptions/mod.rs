@@ -151,10 +151,6 @@ impl Subscriptions {
         }
     }
 
-    pub(crate) fn has(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
-        self.inner.read().options(session, filter).is_some()
-    }
-
     /// Sessions without a connection that are subscribed to something.
     pub(crate) fn sessions_away(&self) -> Vec<Arc<ClientSession>> {
         let inner = self.inner.read();
@@ -176,7 +172,7 @@ impl Subscriptions {
 
     /// Whether the session is subscribed to exactly this filter.
     pub(crate) fn contains(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
-        self.inner.read().granted(session, filter).is_some()
+        self.inner.read().options(session, filter).is_some()
     }
 
     /// How many there are.
