@@ -1,8 +1,9 @@
-//! The subscriptions of this node's sessions, and who of them wants a message. What a client is answered is in
-//! `subscribe.rs`.
+//! The subscriptions of this node's sessions. `matching.rs` finds those that want a message, and `subscribe.rs` answers
+//! clients.
 
 pub(crate) mod announce;
 pub(crate) mod interests;
+mod matching;
 pub(crate) mod options;
 pub(crate) mod shared;
 pub(crate) mod shared_lag;
@@ -18,17 +19,18 @@ use crate::{
     },
 };
 use parking_lot::RwLock;
-use rollcall_contracts::{Announced, EVENTS_ROOT, NodeDelivery, RouteBoard, client_of_event};
-use rollcall_routing::{Added, Affinity, Strategy, SubscriptionTable, split_shared};
+use rollcall_contracts::{Announced, RouteBoard};
+use rollcall_routing::{Added, Strategy, SubscriptionTable, split_shared};
 use rollcall_session::RequestedSubscription;
-use rollcall_types::{Message, QoS};
+use rollcall_types::QoS;
 use std::{
-    cell::LazyCell,
     cmp::Ordering,
     fmt,
     num::NonZeroU32,
     sync::{Arc, atomic},
 };
+
+pub(crate) use matching::Wanted;
 
 /// Who wants what on this node.
 #[derive(Debug, Default)]
@@ -89,16 +91,6 @@ pub(crate) enum NotAdded {
 pub(crate) struct Granted {
     pub(crate) qos: QoS,
     pub(crate) subscription_id: Option<NonZeroU32>,
-}
-
-/// One session that wants a message, all its matching subscriptions taken together; a shared one by itself.
-pub(crate) struct Wanted {
-    pub(crate) session: Arc<ClientSession>,
-    pub(crate) qos: QoS,
-    pub(crate) retain_as_published: bool,
-    pub(crate) subscription_ids: Vec<NonZeroU32>,
-    /// The shared one, by its whole filter.
-    pub(crate) group: Option<Arc<str>>,
 }
 
 impl Subscriptions {
@@ -293,65 +285,6 @@ impl Subscriptions {
         plain.len() + shared.len()
     }
 
-    /// The sessions that want a part of a message, each once, in order of their numbers; then one of each shared
-    /// subscription. And whether any subscription matched, that of a publisher who wants nothing of its own among them.
-    /// Of an event, the member is that of the client which it is about.
-    pub(crate) fn wanted(
-        &self,
-        message: &Message,
-        from: Option<&ClientSession>,
-        part: &NodeDelivery,
-    ) -> (Vec<Wanted>, bool) {
-        let topic = message.topic.as_str();
-        let about = LazyCell::new(|| affinity_of(message));
-        let inner = self.inner.read();
-        let mut matched = false;
-        let mut matches: Vec<(&Arc<ClientSession>, &Options)> = Vec::new();
-        if part.plain {
-            inner.table.for_each_match(topic, |subscriber, options| {
-                matched = true;
-                let own = options.no_local && from.is_some_and(|from| from.number == subscriber.0.number);
-                let is_pending = options.in_inbox == InInbox::Adding && message.qos > QoS::AtMostOnce;
-                if !own && !is_pending {
-                    matches.push((&subscriber.0, options));
-                }
-            });
-        }
-        matches.sort_by_key(|(session, _)| session.number);
-        let mut wanted: Vec<Wanted> = Vec::with_capacity(matches.len());
-        for (session, options) in matches {
-            match wanted.last_mut() {
-                Some(last) if last.session.number == session.number => {
-                    last.qos = last.qos.max(options.matched_qos()); // MQTT-3.3.4-2
-                    last.retain_as_published |= options.retain_as_published;
-                    last.subscription_ids.extend(options.subscription_id);
-                }
-                _ => wanted.push(Wanted::by(session, options, None)),
-            }
-        }
-        if part.groups.is_empty() && part.except.is_none() {
-            return (wanted, matched);
-        }
-        inner.shared.for_each_match(topic, |group, ()| {
-            if let Some(name) = inner.groups.name(*group).filter(|name| part.serves(name))
-                && let Some((session, options)) = inner.groups.choose_for(*group, message.qos, *about, part.client_hash)
-            {
-                matched = true;
-                wanted.push(Wanted::by(session, options, Some(name.clone())));
-            }
-        });
-        (wanted, matched)
-    }
-
-    /// Whether any subscription matches.
-    pub(crate) fn has_match(&self, topic: &str) -> bool {
-        let inner = self.inner.read();
-        let mut found = false;
-        inner.table.for_each_match(topic, |_, _| found = true);
-        inner.shared.for_each_match(topic, |_, ()| found = true);
-        found
-    }
-
     /// One page of the routes announced to the other nodes.
     pub(crate) fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
         self.routes.0.as_ref().map(|routes| routes.announced_routes(prefix, after, most)).unwrap_or_default()
@@ -366,20 +299,6 @@ impl Subscriptions {
     pub(crate) fn members(&self) -> Vec<(Arc<str>, Arc<ClientSession>)> {
         self.inner.read().groups.all().map(|(group, member)| (group.clone(), member.clone())).collect()
     }
-
-    /// A member of a shared subscription for a message that so many others could not take.
-    pub(crate) fn member(&self, group: &Arc<str>, qos: QoS, client_hash: u64, tried: usize) -> Option<Wanted> {
-        let inner = self.inner.read();
-        let (session, options) = inner.groups.choose(inner.groups.number(group)?, qos, client_hash, tried)?;
-        Some(Wanted::by(session, options, Some(group.clone())))
-    }
-}
-
-/// Of an event, the client that it is about.
-fn affinity_of(message: &Message) -> Option<Affinity> {
-    let is_event = message.topic.starts_with(EVENTS_ROOT);
-    let about = is_event.then(|| client_of_event(&message.payload)).flatten();
-    about.map(|client_id| Affinity::of(client_id.as_str()))
 }
 
 impl Options {
@@ -447,18 +366,6 @@ impl Inner {
                 self.shared.remove(&emptied, bare);
                 true
             }
-        }
-    }
-}
-
-impl Wanted {
-    fn by(session: &Arc<ClientSession>, options: &Options, group: Option<Arc<str>>) -> Self {
-        Wanted {
-            session: session.clone(),
-            qos: options.matched_qos(),
-            retain_as_published: options.retain_as_published,
-            subscription_ids: options.subscription_id.into_iter().collect(),
-            group,
         }
     }
 }

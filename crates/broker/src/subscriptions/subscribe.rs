@@ -1,5 +1,5 @@
-//! Subscribing and unsubscribing: what a client asks for is authorised, stored, announced, and answered. What is kept, and who
-//! wants a message, is in `mod.rs`.
+//! Subscribing and unsubscribing: what a client asks for is authorised, stored, announced, and answered. What is kept is in
+//! `mod.rs`.
 
 use crate::{
     Broker, Connection, Subscribed,

@@ -1,0 +1,108 @@
+//! Which sessions of this node want a message.
+
+use super::{
+    Subscriptions,
+    options::{InInbox, Options},
+};
+use crate::client_session::ClientSession;
+use rollcall_contracts::{EVENTS_ROOT, NodeDelivery, client_of_event};
+use rollcall_routing::Affinity;
+use rollcall_types::{Message, QoS};
+use std::{cell::LazyCell, num::NonZeroU32, sync::Arc};
+
+/// One session that wants a message, all its matching subscriptions taken together; a shared one by itself.
+pub(crate) struct Wanted {
+    pub(crate) session: Arc<ClientSession>,
+    pub(crate) qos: QoS,
+    pub(crate) retain_as_published: bool,
+    pub(crate) subscription_ids: Vec<NonZeroU32>,
+    /// The shared one, by its whole filter.
+    pub(crate) group: Option<Arc<str>>,
+}
+
+impl Wanted {
+    fn by(session: &Arc<ClientSession>, options: &Options, group: Option<Arc<str>>) -> Self {
+        Wanted {
+            session: session.clone(),
+            qos: options.matched_qos(),
+            retain_as_published: options.retain_as_published,
+            subscription_ids: options.subscription_id.into_iter().collect(),
+            group,
+        }
+    }
+}
+
+impl Subscriptions {
+    /// The sessions that want a part of a message, each once, in order of their numbers; then one of each shared
+    /// subscription. And whether any subscription matched, that of a publisher who wants nothing of its own among them.
+    /// Of an event, the member is that of the client which it is about.
+    pub(crate) fn wanted(
+        &self,
+        message: &Message,
+        from: Option<&ClientSession>,
+        part: &NodeDelivery,
+    ) -> (Vec<Wanted>, bool) {
+        let topic = message.topic.as_str();
+        let about = LazyCell::new(|| affinity_of(message));
+        let inner = self.inner.read();
+        let mut matched = false;
+        let mut matches: Vec<(&Arc<ClientSession>, &Options)> = Vec::new();
+        if part.plain {
+            inner.table.for_each_match(topic, |subscriber, options| {
+                matched = true;
+                let own = options.no_local && from.is_some_and(|from| from.number == subscriber.0.number);
+                let is_pending = options.in_inbox == InInbox::Adding && message.qos > QoS::AtMostOnce;
+                if !own && !is_pending {
+                    matches.push((&subscriber.0, options));
+                }
+            });
+        }
+        matches.sort_by_key(|(session, _)| session.number);
+        let mut wanted: Vec<Wanted> = Vec::with_capacity(matches.len());
+        for (session, options) in matches {
+            match wanted.last_mut() {
+                Some(last) if last.session.number == session.number => {
+                    last.qos = last.qos.max(options.matched_qos()); // MQTT-3.3.4-2
+                    last.retain_as_published |= options.retain_as_published;
+                    last.subscription_ids.extend(options.subscription_id);
+                }
+                _ => wanted.push(Wanted::by(session, options, None)),
+            }
+        }
+        if part.groups.is_empty() && part.except.is_none() {
+            return (wanted, matched);
+        }
+        inner.shared.for_each_match(topic, |group, ()| {
+            if let Some(name) = inner.groups.name(*group).filter(|name| part.serves(name))
+                && let Some((session, options)) = inner.groups.choose_for(*group, message.qos, *about, part.client_hash)
+            {
+                matched = true;
+                wanted.push(Wanted::by(session, options, Some(name.clone())));
+            }
+        });
+        (wanted, matched)
+    }
+
+    /// Whether any subscription matches.
+    pub(crate) fn has_match(&self, topic: &str) -> bool {
+        let inner = self.inner.read();
+        let mut found = false;
+        inner.table.for_each_match(topic, |_, _| found = true);
+        inner.shared.for_each_match(topic, |_, ()| found = true);
+        found
+    }
+
+    /// A member of a shared subscription for a message that so many others could not take.
+    pub(crate) fn member(&self, group: &Arc<str>, qos: QoS, client_hash: u64, tried: usize) -> Option<Wanted> {
+        let inner = self.inner.read();
+        let (session, options) = inner.groups.choose(inner.groups.number(group)?, qos, client_hash, tried)?;
+        Some(Wanted::by(session, options, Some(group.clone())))
+    }
+}
+
+/// Of an event, the client that it is about.
+fn affinity_of(message: &Message) -> Option<Affinity> {
+    let is_event = message.topic.starts_with(EVENTS_ROOT);
+    let about = is_event.then(|| client_of_event(&message.payload)).flatten();
+    about.map(|client_id| Affinity::of(client_id.as_str()))
+}
