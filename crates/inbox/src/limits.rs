@@ -20,6 +20,8 @@ const INBOX_BYTES: u64 = 1024;
 const STALLED_AFTER_MS: u64 = 1000;
 /// A connected member takes over the backlog of others only up to this queue length, so that several can share it.
 const TAKEN_OVER_MAX: u64 = 2048;
+/// With this many free slots, a replica that lags a little cannot miss that a queue is full.
+const HEADROOM_MESSAGES: u64 = 256;
 
 impl Default for InboxLimits {
     /// Of one group among six.
@@ -125,12 +127,18 @@ impl InboxState {
         Capacity { messages: TAKEN_OVER_MAX.saturating_sub(messages), bytes: bytes_max.max(1).saturating_sub(bytes) }
     }
 
+    fn is_far_from_full(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
+        let (free, (messages, bytes)) = (self.capacity(inbox), inbox.filled());
+        let bytes = bytes + u64::from(delivery.bytes);
+        free.messages > messages.min(HEADROOM_MESSAGES) && free.bytes > bytes && self.left_of_lower_half() > bytes
+    }
+
     pub(crate) fn fill(&self, query: &FillQuery, now: ClusterTime) -> Fill {
         let delivery = Delivery { bytes: query.bytes, ..Delivery::default() };
         let fill_of = |inbox: &Inbox| match inbox.has_expired(now) {
             true => Fill::Low,
             false if !self.has_room(inbox, &delivery) => Fill::Full,
-            false if self.has_room_for_copy(inbox, &delivery) && self.left_of_lower_half() > 0 => Fill::Low,
+            false if self.is_far_from_full(inbox, &delivery) => Fill::Low,
             false => Fill::High,
         };
         match &query.target {

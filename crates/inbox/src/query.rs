@@ -164,9 +164,9 @@ pub enum FillTarget {
 /// How full a queue is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Fill {
-    /// It is in the lower half of all limits.
+    /// It is far from all limits.
     Low,
-    /// It is above that, and the message fits.
+    /// It is near a limit, and the message fits.
     High,
     /// The message does not fit.
     Full,

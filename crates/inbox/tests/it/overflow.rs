@@ -35,7 +35,7 @@ fn each_policy_keeps_its_messages_and_the_session_counts_the_others() {
 
 #[test]
 fn a_publisher_can_learn_before_it_publishes_that_a_queue_is_full() {
-    for (payloads, expected) in [("a", Fill::High), ("a b c", Fill::Full)] {
+    for (payloads, expected) in [("a", Fill::Low), ("a b", Fill::High), ("a b c", Fill::Full)] {
         let world = offline_with(QueuePolicy::Reject, payloads);
         assert_eq!(fill(&world, FillTarget::Topic("t".into())), Answer::Fill(expected));
         assert_eq!(fill(&world, FillTarget::Client(client("car"))), Answer::Fill(expected));
