@@ -26,11 +26,12 @@ use std::time::Duration;
 const FIRST_VARIABLE: &str = "ROLLCALL_MODEL_FIRST";
 const SEEDS_VARIABLE: &str = "ROLLCALL_MODEL_SEEDS";
 
-/// One fixed seed for each policy. Each withholds one acknowledgement in a deep backlog, and disconnects one of two stalled members
-/// of a group. Together they kill, stop, add and remove a node. Choose them again when the generator changes.
+/// One fixed seed for each policy. The first withholds one acknowledgement in a deep backlog, and disconnects one of two stalled
+/// members of a group. The others overflow an offline client's inbox. Together they stop, kill, add and remove a node. Choose them
+/// again when the generator changes.
 const DROP_NEWEST_SEED: u64 = 164;
-const DROP_OLDEST_SEED: u64 = 38;
-const REJECT_SEED: u64 = 63;
+const DROP_OLDEST_SEED: u64 = 18;
+const REJECT_SEED: u64 = 215;
 
 fn run_seed(seed: u64) {
     let plan = generator::generate(seed);
