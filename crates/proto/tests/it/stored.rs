@@ -376,7 +376,7 @@ fn streams_of_version_1_are_as_ever() {
     hold("stream-item-partial", &[("with everything", item(partial))]);
     hold("stream-item-partial-hashed", &[("with the publisher's hash", item(hashed))]);
     hold("stream-item-partial-known", &[("with the message's number", item(known))]);
-    hold("not-served", &[("two groups", NotServed { groups: vec![0, 300] })]);
+    hold("not-served", &[("two groups", NotServed { groups: vec![0, 300], rejected: false })]);
 }
 
 #[test]
