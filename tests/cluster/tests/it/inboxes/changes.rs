@@ -61,6 +61,9 @@ fn the_will_of_a_takeover_comes_first_at_any_mix_of_qos() {
         new.send_publish(&topic, b"online", 1 - will_qos, 1).unwrap();
         let states = [(); 2].map(|()| next_message(&mut home, WITHIN).payload);
         assert_eq!(states, [&b"offline"[..], b"online"], "round {round}");
+        if will_qos == 0 {
+            assert_eq!(next_packet(&mut new).kind(), kind::PUBACK);
+        }
         new.disconnect().unwrap();
     }
 }
