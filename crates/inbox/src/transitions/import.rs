@@ -57,8 +57,11 @@ impl InboxState {
             let published = Delivery::new(message, place, self.stored.time);
             for to in recipients {
                 let delivery = published.with(to.qos, to.retain, Labels::of(&to.subscription_ids, to.shared.as_ref()));
-                if let Some((slot, delivery)) = self.clients.get(&to.client_id, &self.stored.inboxes).zip(delivery) {
-                    self.append(slot, delivery, 0);
+                match (self.clients.get(&to.client_id, &self.stored.inboxes), delivery) {
+                    (Some(slot), Some(delivery)) => self.append(slot, delivery, 0),
+                    // The session has expired since the backup, or the message was parked. Only shared ones are kept.
+                    (None, Some(delivery)) if self.stored.policy.is_some() => self.park(delivery),
+                    _ => {}
                 }
             }
         }

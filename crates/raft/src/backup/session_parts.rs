@@ -47,9 +47,11 @@ impl SessionParts {
             after = Some(last.client_id.clone());
             sessions.into_iter().for_each(|session| parts.add(state, session));
         }
-        for backlog in state.shared_backlogs().into_iter().filter(|backlog| backlog.has_parked) {
-            if let Some(member) = first_member(state, &backlog.filter) {
-                parts.add_messages(state, Reader::Parked(backlog.filter), &member);
+        // A restore parks the shared messages of a session that is not there.
+        let mut names = (0_u64..).filter_map(|number| ClientId::new(&format!("parked-{number}")).ok());
+        if let Some(absent) = names.find(|name| state.epoch_of(name).is_none()) {
+            for backlog in state.shared_backlogs().into_iter().filter(|backlog| backlog.has_parked) {
+                parts.add_messages(state, Reader::Parked(backlog.filter), &absent);
             }
         }
         parts.queued.make_contiguous().sort_by_key(|queued| (queued.round, queued.place));
@@ -143,13 +145,6 @@ impl SessionParts {
     }
 }
 
-/// A backup has only sessions, so one member gets the parked messages of a shared subscription.
-fn first_member(state: &InboxState, filter: &str) -> Option<ClientId> {
-    let query = Query::Filters { prefix: filter.to_owned(), after: String::new(), most: 1, members: 1 };
-    let Answer::Filters(mut found) = state.answer(&query, state.time()) else { return None };
-    Some(found.pop().filter(|found| found.filter == filter)?.members.pop()?.client_id)
-}
-
 /// Whether a message has been read from the log.
 pub(crate) enum AtHand {
     Yes(Arc<Message>),
@@ -192,7 +187,7 @@ mod tests {
     use super::*;
     use rollcall_inbox::{Command, Housekeeping, InboxLimits, Step, Subscription};
     use rollcall_test_stored_bytes::stored_in;
-    use rollcall_types::{ClientId, Epoch, LogIndex, MessageProperties, NodeId, QoS};
+    use rollcall_types::{ClientId, Epoch, LogIndex, MessageProperties, NodeId, QoS, QueuePolicy};
     use std::num::NonZeroU32;
 
     const AT: ClusterTime = ClusterTime(1_000_000);
@@ -236,7 +231,8 @@ mod tests {
     /// The parts of a group that holds this.
     fn backed_up(held: &Restore) -> Vec<Vec<u8>> {
         let mut state = InboxState::new(InboxLimits { messages: 10, bytes: 1 << 30, group_bytes: 1 << 30 });
-        let steps = vec![Step::Housekeeping(Housekeeping::Restore(Box::new(held.clone())))];
+        let restore = Housekeeping::Restore(Box::new(held.clone()));
+        let steps = [Housekeeping::Policy(QueuePolicy::DropNewest), restore].map(Step::Housekeeping).into();
         state.apply(LogIndex(1), &Command { now: ClusterTime(50), steps });
         let mut parts = SessionParts::of(&state, AT);
         let message_at = |place: Place| AtHand::Yes(Arc::clone(&held.messages[place.ordinal as usize].0));
@@ -260,6 +256,17 @@ mod tests {
         let part = sessions_part(&backed_up(&two_sessions())[0], ClusterTime(AT.0 + 10_000)).unwrap();
         assert_eq!(part.sessions, [RestoredSession { expires_in_ms: 50_000, ..session("a", 60) }]);
         assert_eq!(part.messages, [queued(2, Some(20), &["a", "b"]), queued(3, None, &["a"])]);
+    }
+
+    #[test]
+    fn a_shared_message_whose_session_is_gone_survives_restore_and_backup() {
+        let mut held = Restore { messages: vec![queued(1, None, &["expired"])], ..two_sessions() };
+        held.messages[0].1[0].shared = Some("$share/g/t".into());
+        for _ in 0..2 {
+            held = sessions_part(&backed_up(&held)[0], AT).unwrap();
+            let [(_, to)] = &held.messages[..] else { panic!("{held:?}") };
+            assert_eq!(to[0].shared.as_deref(), Some("$share/g/t"));
+        }
     }
 
     #[test]
