@@ -88,6 +88,11 @@ impl Queue {
         }
     }
 
+    /// Of an open queue: removes the oldest message from this number on.
+    pub(crate) fn remove_first_from(&mut self, number: u64) -> Option<Delivery> {
+        self.take(|open| open.remove(open.partition_point(|one| one.number < number)))
+    }
+
     /// Removes the oldest message, except QoS 2 messages below `sent`.
     pub(crate) fn remove_oldest(&mut self, sent: u64) -> Option<Delivery> {
         if let Form::Dense(dense) = &mut self.form

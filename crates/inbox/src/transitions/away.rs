@@ -43,6 +43,9 @@ impl InboxState {
         let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return Vec::new() };
         let taken = inbox.queue.extract(|one| !one.must_stay(inbox.sent) && goes(one));
         taken.iter().for_each(|one| self.needed.release(one));
+        if inbox.queue.len() == 0 {
+            self.end_overflow(slot);
+        }
         self.watch(slot);
         taken
     }

@@ -5,7 +5,7 @@ use rollcall_types::{ClientId, QueuePolicy};
 use super::deliver::Offer;
 use crate::parts::delivery::Delivery;
 use crate::parts::drops::DropReport;
-use crate::parts::inbox::Slot;
+use crate::parts::inbox::{Inbox, Slot};
 use crate::query::Overflow;
 use crate::state::InboxState;
 
@@ -47,7 +47,12 @@ impl InboxState {
         let inbox = self.stored.inboxes.get(slot).filter(|inbox| inbox.set_aside().is_none());
         let Some(inbox) = inbox.filter(|_| self.group_has_room(new)) else { return false };
         let (sent, bytes_before) = (inbox.sent_at_most(true), inbox.queue.bytes());
-        while let Some(oldest) = self.stored.inboxes.get_mut(slot).and_then(|inbox| inbox.queue.remove_oldest(sent)) {
+        // A connection may hold the messages below `sent` already, and would deliver them although they count as dropped.
+        let remove_one = |inbox: &mut Inbox| {
+            let unread = inbox.connection.is_some().then(|| inbox.queue.remove_first_from(sent)).flatten();
+            unread.or_else(|| inbox.queue.remove_oldest(sent))
+        };
+        while let Some(oldest) = self.stored.inboxes.get_mut(slot).and_then(remove_one) {
             self.needed.release(&oldest);
             self.count_drop(slot);
             self.forget_stranded(slot, &oldest);

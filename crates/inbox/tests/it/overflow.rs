@@ -65,6 +65,29 @@ fn dropping_the_oldest_keeps_qos_2_messages_that_may_have_been_sent() {
 }
 
 #[test]
+fn a_connected_session_drops_the_oldest_message_that_its_connection_cannot_have() {
+    let mut world = World::limited(2, 1 << 30, u64::MAX).with_policy(QueuePolicy::DropOldest);
+    world.subscriber("car", "t");
+    world.publish_times(4096 + 5, publish("t", "", AtLeastOnce));
+    let numbers: Vec<u64> = world.items(Reader::Client(client("car"))).iter().map(|item| item.number).collect();
+    assert_eq!((numbers[0], &numbers[4095..]), (0, &[4095, 4099, 4100][..]));
+}
+
+#[test]
+fn an_overflow_is_reported_again_after_expiry_has_emptied_the_queue() {
+    let mut world = offline_with(QueuePolicy::DropNewest, "");
+    let attachment = world.attach(connection("car", 2)).attachment;
+    world.operate(Operation::Detach { progress: below(attachment, 1), sent: 1, expiry_s: 10 });
+    for _ in 0..2 {
+        world.publish_times(4, expiring(publish("t", "", AtLeastOnce), 1));
+        assert_eq!(world.state.overflows(9).len(), 1);
+        world.housekeep(Housekeeping::DropsReported(vec![client("car")]));
+        world.now = world.now.plus_ms(2000);
+        world.housekeep(Housekeeping::Expire(9));
+    }
+}
+
+#[test]
 fn an_overflow_is_reported_once_and_again_after_the_queue_was_empty() {
     let mut world = offline_with(QueuePolicy::DropNewest, "a b c d e");
     let reported = |world: &World| world.state.overflows(9).iter().map(|one| one.dropped).collect::<Vec<_>>();
