@@ -111,7 +111,10 @@ pub(crate) fn table(
 fn push_row(text: &mut String, cells: &[impl AsRef<str>], widths: &[usize]) {
     let mut line = String::new();
     for (cell, width) in cells.iter().zip(widths) {
-        line.push_str(&format!("{:<width$}  ", cell.as_ref()));
+        // Not `format!`, whose width is limited to 65 535.
+        let cell = cell.as_ref();
+        line.push_str(cell);
+        line.extend(std::iter::repeat_n(' ', width.saturating_sub(cell.chars().count()) + 2));
     }
     text.push_str(line.trim_end());
     text.push('\n');
@@ -120,6 +123,12 @@ fn push_row(text: &mut String, cells: &[impl AsRef<str>], widths: &[usize]) {
 #[cfg(test)]
 mod tests {
     use super::{printable, printable_json, printable_lines, table};
+
+    #[test]
+    fn a_cell_may_be_wider_than_any_client_id() {
+        let text = table(&["id", "state"], &[vec!["x".repeat(70_000), "offline".to_owned()]], &mut Vec::new(), true);
+        assert_eq!(text.lines().map(str::len).collect::<Vec<_>>(), [70_007, 70_009]);
+    }
 
     #[test]
     fn columns_are_as_wide_as_their_widest_cell_and_never_shrink() {
