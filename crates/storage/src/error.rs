@@ -99,7 +99,7 @@ pub enum StoreError {
         source: io::Error,
     },
     /// The database did not open.
-    #[error("the database in {path} cannot be opened: {reason}; if its files are damaged, {RECOVERY}", path = path.display())]
+    #[error("the database in {path} cannot be opened: {reason}; if the disk is full, free 32 MiB or more; if the files are damaged, {RECOVERY}", path = path.display())]
     Database {
         /// The database's directory.
         path: PathBuf,
