@@ -1,5 +1,5 @@
-//! Real time beside cluster time. The rules reckon with a time that no jump of a clock moves, and that stands still while the
-//! cluster does; people read what their own clocks say.
+//! Real time beside cluster time. The rules use a time that no jump of a wall clock moves; people read what their own
+//! clocks say.
 
 use crate::ClusterTime;
 use serde::{Deserialize, Serialize};
