@@ -11,10 +11,10 @@ pub(crate) struct AccountArguments {
     /// User name for Basic authentication.
     #[arg(long, value_name = "NAME", env = "ROLLCALL_USER")]
     pub(crate) user: Option<String>,
-    /// Its password; better in the variable, since others can read a command line.
+    /// Password. Prefer the environment variable: other users can read a command line.
     #[arg(long, value_name = "PASSWORD", env = "ROLLCALL_PASSWORD", hide_env_values = true)]
     pub(crate) password: Option<String>,
-    /// A file that holds the password, where none is given.
+    /// File that contains the password, used if no password is given.
     #[arg(long, value_name = "FILE", env = "ROLLCALL_PASSWORD_FILE")]
     pub(crate) password_file: Option<PathBuf>,
 }

@@ -13,13 +13,13 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use std::path::PathBuf;
 
-/// A cluster of MQTT brokers that knows which clients are online, and says so on any node.
+/// An MQTT broker cluster in which any node reports whether a client is online.
 #[derive(Parser, Debug)]
 #[command(
     name = "rollcall",
     version,
     max_term_width = 100,
-    after_help = "Exit codes: 0 done, 1 failed, 2 wrong usage."
+    after_help = "Exit codes: 0 success, 1 failure, 2 usage error."
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -30,86 +30,86 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run one node.
     Server(ServerArguments),
-    /// Three nodes on loopback with devices that come and go, and one node killed.
+    /// Run a local three-node cluster with a few devices, and kill one node.
     ///
-    /// Starts three real processes with data directories in a temporary folder, user `user0` with password `secret0`,
-    /// connects MQTT devices, and prints how each node answers over its own HTTP port. Then it kills a node, shows the
-    /// answers turning right on the others, and starts it again.
+    /// Starts three processes with temporary data directories and the user `user0` with password `secret0`. Connects
+    /// MQTT devices and prints each node's status responses. Then kills a node, shows the other nodes reporting its
+    /// devices offline, and restarts it.
     Demo(DemoArguments),
-    /// Ask whether clients are online.
+    /// Query whether clients are online.
     Status(StatusArguments),
-    /// Follow who comes and goes, without a gap.
+    /// Stream connect and disconnect events.
     ///
-    /// One line for each event: time, client, online or offline, node, reason. When a stream breaks off it goes on where it
-    /// was, at the next of the nodes given. Where events are no longer kept it says so and goes on from then. It runs until
-    /// it is ended, or until a node refuses it.
+    /// Prints one line per event: time, client, online or offline, node, reason. A broken stream resumes at the next of
+    /// the given nodes without losing events. If events have expired, prints a gap notice and continues. Runs until it
+    /// is interrupted or a node rejects the request.
     Watch(WatchArguments),
-    /// List clients with their state, node and account.
+    /// List clients with their state, node and user.
     Clients(ClientsArguments),
-    /// End the connection of a client, on whichever node it is.
+    /// Disconnect a client, on any node.
     ///
-    /// A client of MQTT 5 is told so (DISCONNECT 0x98). It may connect again: a block rule keeps it out.
+    /// An MQTT 5 client receives DISCONNECT 0x98. It can reconnect; use a block rule to prevent that.
     Kick(KickArguments),
     /// List, show and delete persistent sessions.
     #[command(subcommand)]
     Sessions(SessionsCommand),
-    /// Say who was not let in lately, and why.
+    /// List recently rejected connections and the reasons.
     ///
-    /// The latest connections that any node refused, or ended before they were accepted: wrong passwords, expired tokens,
-    /// certificates of others, malformed packets. Alike ones of a device are one line.
+    /// Shows connections that any node rejected or closed before accepting them: wrong passwords, expired tokens,
+    /// untrusted certificates, malformed packets. Repeated rejections of one device share a line.
     Refusals(RefusalsArguments),
     /// List the members of the cluster.
     Nodes(NodesArguments),
-    /// Tell a member to serve no clients and to lead nothing, or to serve again.
+    /// Move all clients and leaderships off a node, or undo that.
     ///
-    /// Its clients are asked to go elsewhere in waves. It stays a member, and stays drained until it is told otherwise, also
-    /// over a restart.
+    /// The node disconnects its clients in batches. It remains a member, and stays drained across restarts until
+    /// `--undo`.
     Drain(DrainArguments),
-    /// Say what a node logs, or change it while it runs.
+    /// Show or change a running node's log level.
     ///
-    /// Of the one node that is asked, until it ends. What nodes log from their start is telemetry.log_level.
+    /// Affects only the addressed node, until it exits. The level at startup is telemetry.log_level.
     LogLevel(LogLevelArguments),
     /// List, add, change and remove users.
     #[command(subcommand)]
     Users(UsersCommand),
-    /// List, change and remove policies, and say what they decide.
+    /// List, change, remove and test access policies.
     #[command(subcommand)]
     Policies(PoliciesCommand),
-    /// Wait until a node has joined: it is a member, serves, and holds its share of the partitions.
+    /// Wait until a node is a member, serves clients and has its share of the partitions.
     ///
-    /// A node joins by itself when it is started with the cluster's seeds and an empty data directory. Ends with 0 when it
-    /// has, and with 1 when it has not in time. What is waited for goes to standard error.
+    /// A node joins automatically when it starts with the cluster's seeds and an empty data directory. Exits with 0
+    /// once it has joined, and with 1 on timeout. Progress goes to standard error.
     Join(JoinArguments),
-    /// Tell a member to leave the cluster, alive or dead.
+    /// Remove a running or failed node from the cluster.
     ///
-    /// A living node asks its clients to go elsewhere, hands over what it holds, and ends. A dead one is replaced by
-    /// others as far as there are enough. Its data directory can join again only when it is emptied.
+    /// A running node disconnects its clients, transfers its replicas and exits. The replicas of a failed node are
+    /// rebuilt on other nodes, if there are enough. Empty the node's data directory before it joins again.
     Leave(LeaveArguments),
-    /// Take a backup of the whole cluster, from any node, while it serves.
+    /// Back up the whole cluster while it serves, through any node.
     ///
-    /// Users, policies, block rules, tokens, certificates, clients and retained messages, each group of them as it is at a
-    /// moment after the call. Not the queues of sessions. The file holds what is stored of passwords and tokens: it is
-    /// written so that nobody else may read it, and gets its name when it is whole and on the disk. Takes an account with
-    /// role admin.
+    /// Includes users, policies, block rules, tokens, certificates, clients, retained messages, and persistent sessions
+    /// with their queues. Each Raft group is read at its own point in time after the call. The file contains password
+    /// and token hashes, so only its owner can read it. It gets its final name once it is complete and synced. Requires
+    /// the role admin.
     Backup(BackupArguments),
-    /// Have a new, empty cluster take over a backup.
+    /// Restore a backup into an empty cluster.
     ///
-    /// The file is checked before it is sent. All nodes stop serving until it is taken over; then nobody is online, and the
-    /// accounts are those of the backup. Where it breaks off, the same call goes on. Form the new cluster with
-    /// `cluster.await_restore`, so that no client is quicker.
+    /// The file is verified before the upload. No node serves during the restore. Afterwards all clients are offline,
+    /// and the users are those of the backup. Repeat the command to resume an interrupted restore. Start the new
+    /// cluster with `cluster.await_restore`, so that no client connects first.
     Restore(RestoreArguments),
-    /// Print what the data directory of a stopped node says about who connected and left.
+    /// Print the connects and disconnects stored in a stopped node's data directory.
     ///
-    /// One JSON object a line: for each partition the last log entry on this disk, then every transition that is kept,
-    /// in the order of the log. The entries at the very end of a log may not be committed. Nothing is changed.
+    /// Prints one JSON object per line: for each partition the last log entry on this disk, then every stored
+    /// transition in log order. The last entries of a log may be uncommitted. Changes nothing.
     Inspect(InspectArguments),
-    /// Measure: a load generator for any MQTT broker and any status URL.
+    /// Benchmark any MQTT broker or status URL.
     #[command(subcommand)]
     Bench(BenchCommand),
-    /// Look at a configuration.
+    /// Validate or show a configuration.
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Print the completion script of a shell.
+    /// Print the completion script for a shell.
     Completions(CompletionsArguments),
 }
 
@@ -118,14 +118,14 @@ pub(crate) struct ServerArguments {
     /// Configuration file; without one, a single-node cluster on loopback.
     #[arg(long, value_name = "FILE", env = "ROLLCALL_CONFIG")]
     pub(crate) config: Option<PathBuf>,
-    /// Stop when standard input, a pipe, ends.
+    /// Stop when the pipe on standard input is closed.
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct DemoArguments {
-    /// End when all was shown: with 0 when all of it held, with 1 when not. Without it, the cluster stays up until
+    /// Exit after the demonstration: with 0 if all checks passed, otherwise with 1. By default the cluster runs until
     /// Ctrl-C.
     #[arg(long)]
     pub(crate) once: bool,
@@ -133,7 +133,7 @@ pub(crate) struct DemoArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct StatusArguments {
-    /// Client ids; `-` reads more of them from standard input, one a line. Many are asked about together.
+    /// Client ids; `-` reads more from standard input, one per line. Long lists are queried in batches.
     #[arg(value_name = "ID", required = true)]
     pub(crate) ids: Vec<String>,
     /// Any node's HTTP address.
@@ -141,16 +141,16 @@ pub(crate) struct StatusArguments {
     pub(crate) url: String,
     #[command(flatten)]
     pub(crate) account: AccountArguments,
-    /// Print one JSON object a line instead of a table.
+    /// Print one JSON object per line instead of a table.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Questions under way at the same time, where clients are asked about one by one.
+    /// Maximum queries in flight when clients are queried individually.
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) concurrency: u16,
-    /// How often to ask again after 429 or 503, each time after the wait the node asks for.
+    /// Maximum retries after 429 or 503; each waits as long as the node requests.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub(crate) retries: u8,
-    /// How long one question may take, in milliseconds.
+    /// Timeout for one query, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     pub(crate) timeout_ms: u64,
 }
@@ -160,19 +160,19 @@ pub(crate) struct WatchArguments {
     /// Only this client.
     #[arg(long, value_name = "ID")]
     pub(crate) client: Option<String>,
-    /// Only clients whose id begins with this.
+    /// Only clients whose id has this prefix.
     #[arg(long, value_name = "PREFIX", conflicts_with = "client")]
     pub(crate) prefix: Option<String>,
-    /// Go on behind this id, as `--json` prints it; without it, from now on.
+    /// Resume after this event id, as printed by `--json`. By default only new events are shown.
     #[arg(long, value_name = "TOKEN")]
     pub(crate) from: Option<String>,
-    /// HTTP addresses of nodes; when one fails the next is taken.
+    /// HTTP addresses of nodes; if one fails, the next is used.
     #[arg(long, value_name = "URL", env = "ROLLCALL_URL", value_delimiter = ',')]
     #[arg(default_value = "http://127.0.0.1:8080")]
     pub(crate) url: Vec<String>,
     #[command(flatten)]
     pub(crate) account: AccountArguments,
-    /// Print every event as one JSON object a line, with its id; also those that only say how far the stream is.
+    /// Print one JSON object per event, with its id. Includes events that only report the stream's position.
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -198,7 +198,7 @@ pub(crate) struct LeaveArguments {
     /// The node's name.
     #[arg(value_name = "NAME", value_parser = node_name)]
     pub(crate) name: String,
-    /// Wait until it is gone.
+    /// Wait until the node has left the cluster.
     #[arg(long = "wait")]
     pub(crate) until_gone: bool,
     #[command(flatten)]
@@ -209,9 +209,9 @@ pub(crate) struct LeaveArguments {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ConfigCommand {
-    /// Say whether a file is valid, and everything that is not.
+    /// Validate a configuration file and list all errors.
     Check(CheckArguments),
-    /// Print what is in effect and where each value came from; secrets are hidden.
+    /// Print the effective configuration and the source of each value; secrets are hidden.
     Show(ShowArguments),
 }
 

@@ -7,21 +7,21 @@ use std::num::NonZeroU32;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum BenchCommand {
-    /// Ask for the status of random clients, as fast as answers come or at a fixed rate.
+    /// Query the status of random clients, at the maximum or a fixed rate.
     Status(BenchStatusArguments),
     /// Open MQTT connections and hold them.
     Connect(BenchConnectArguments),
-    /// Send messages from publishers to subscribers, as fast as they are delivered or at a fixed rate.
+    /// Send messages from publishers to subscribers, at the maximum or a fixed rate.
     Publish(BenchPublishArguments),
-    /// Drop many connections at once, and see how long it takes until all are back.
+    /// Drop many connections at once and measure the time until all have reconnected.
     ///
-    /// Clients connect and are held; then they are reset, all in one moment, and connect again. Who is refused because the
-    /// broker is busy, or not answered, tries again after a pause. Ends with 1 when not all are back in time.
+    /// Connects the clients, resets their connections simultaneously, and reconnects them. A client retries after a
+    /// pause if the broker is busy or does not respond. Exits with 1 if not all reconnect before the timeout.
     Storm(BenchStormArguments),
-    /// Make persistent sessions, queue messages for them while they are away, or resume them.
+    /// Create persistent sessions, queue messages while they are offline, or resume them.
     ///
-    /// Run the steps in their order, with the same ids. Clients speak MQTT 3.1.1 at QoS 1. Ends with 1 when a session's step
-    /// fails or is not done in time.
+    /// Run the steps in order, with the same ids. Clients use MQTT 3.1.1 at QoS 1. Exits with 1 if the step fails or
+    /// times out for any session.
     Sessions(BenchSessionsArguments),
 }
 
@@ -29,24 +29,24 @@ pub(crate) enum BenchCommand {
 #[derive(Clone, Copy, Debug, ValueEnum, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Step {
-    /// Its client subscribes to `bench/ID` and leaves.
+    /// Each client subscribes to `bench/ID` and disconnects.
     Subscribe,
     /// Numbered messages are published to that topic.
     Queue,
-    /// Its client comes back, gets each of them once and in order, and leaves.
+    /// Each client reconnects, receives every message once and in order, and disconnects.
     Resume,
-    /// Its client connects with a clean session and leaves.
+    /// Each client connects with a clean session and disconnects.
     Delete,
 }
 
 /// Who sends to whom.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Shape {
-    /// Each publisher has a subscriber of its own.
+    /// Each publisher has its own subscriber.
     Pairs,
     /// One publisher, every client subscribes to its topic.
     FanOut,
-    /// Every client publishes, one subscriber takes all through a shared subscription.
+    /// Every client publishes, and one subscriber receives all through a shared subscription.
     FanIn,
 }
 
@@ -72,49 +72,49 @@ pub(crate) enum Method {
 
 #[derive(Args, Debug)]
 pub(crate) struct BenchStatusArguments {
-    /// Where to ask; several are spread over the connections. Plain http only.
+    /// URLs to query, distributed over the connections. Plain HTTP only.
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080")]
     pub(crate) url: Vec<String>,
     #[command(flatten)]
     pub(crate) account: AccountArguments,
-    /// Send no Authorization header, whatever the environment says.
+    /// Send no Authorization header, even if the environment has credentials.
     #[arg(long)]
     pub(crate) no_auth: bool,
-    /// Connections, each with one question under way.
+    /// Number of connections, each with one query in flight.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     pub(crate) connections: u32,
     /// How long to measure, in seconds.
     #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=86_400))]
     pub(crate) duration_s: u32,
-    /// How long to ask before that without measuring, in milliseconds.
+    /// Warm-up time before the measurement, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(0..=600_000))]
     pub(crate) warm_up_ms: u32,
-    /// Questions per second over all connections; each latency then counts from the moment the question was due, so
-    /// that a stall is seen by all that had to wait. Without it, every connection asks as soon as it has its answer.
+    /// Queries per second over all connections. Latency then counts from each query's scheduled time, so a stall shows
+    /// in every delayed query. By default a connection sends its next query as soon as it has a response.
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<NonZeroU32>,
     #[command(flatten)]
     pub(crate) ids: IdArguments,
-    /// How many ids there are; each question takes one of them at random.
+    /// Number of client ids; each query picks one at random.
     #[arg(long = "ids", value_name = "N", default_value = "15000")]
     pub(crate) count: NonZeroU32,
-    /// Seed of the random choice, to ask the same questions again.
+    /// Random seed, to repeat the same queries.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) seed: u64,
-    /// Ask for so many ids in one question, by `POST /client-ids/status`: those from a random one on.
+    /// Query this many consecutive ids per request, from a random start, with `POST /client-ids/status`.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_000))]
     #[arg(conflicts_with_all = ["path_template", "method", "body_template"])]
     pub(crate) batch: Option<u16>,
-    /// Path asked: `{id}` is the id URL-encoded, `{id_base64}` its Base64.
+    /// Request path: `{id}` is the URL-encoded id, `{id_base64}` its Base64 encoding.
     #[arg(long, value_name = "PATH", default_value = "/client-id/{id}/status")]
     pub(crate) path_template: String,
-    /// Method.
+    /// HTTP method.
     #[arg(long, value_enum, value_name = "METHOD", default_value = "GET")]
     pub(crate) method: Method,
-    /// Body sent: `{id}` is the id as JSON writes it inside quotes, `{id_base64}` its Base64.
+    /// Request body: `{id}` is the JSON-escaped id without quotes, `{id_base64}` its Base64 encoding.
     #[arg(long, value_name = "BODY")]
     pub(crate) body_template: Option<String>,
-    /// How long one question may take, in milliseconds.
+    /// Timeout for one query, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     pub(crate) timeout_ms: u64,
     #[command(flatten)]
@@ -123,19 +123,19 @@ pub(crate) struct BenchStatusArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct BenchConnectArguments {
-    /// Broker addresses; connections are spread over them in turn.
+    /// Broker addresses, used round-robin.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:1883")]
     pub(crate) target: Vec<String>,
     /// How many connections to open.
     #[arg(long, value_name = "N", default_value = "1000")]
     pub(crate) count: NonZeroU32,
-    /// How many may wait for their CONNACK at the same time.
+    /// Maximum connects in flight.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) inflight: u32,
-    /// One after another: the same as `--inflight 1`.
+    /// Connect one at a time; the same as `--inflight 1`.
     #[arg(long, conflicts_with_all = ["inflight", "rate"])]
     pub(crate) serial: bool,
-    /// Connections opened per second; latencies then count from the moment each was due.
+    /// Connects per second; latency then counts from each connect's scheduled time.
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<NonZeroU32>,
     /// How long to hold the connections after the last CONNACK, in seconds.
@@ -154,13 +154,13 @@ pub(crate) struct BenchPublishArguments {
     /// Broker that the publishers connect to.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:1883")]
     pub(crate) target: String,
-    /// Broker that the subscribers connect to, if it is another.
+    /// Broker that the subscribers connect to, if different from the publishers'.
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) subscribe_target: Option<String>,
-    /// Who sends to whom.
+    /// Topology of publishers and subscribers.
     #[arg(long, value_enum, value_name = "SHAPE", default_value = "pairs")]
     pub(crate) shape: Shape,
-    /// How many pairs, subscribers of the one publisher, or publishers to the one subscriber.
+    /// Number of pairs, of subscribers (fan-out), or of publishers (fan-in).
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) clients: u32,
     /// QoS of publishes and subscriptions.
@@ -172,19 +172,19 @@ pub(crate) struct BenchPublishArguments {
     /// Bytes of each payload, at least 12.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     pub(crate) payload_bytes: u32,
-    /// Without a rate: messages of a publisher under way at the same time.
+    /// Maximum messages in flight per publisher, unless `--rate` is set.
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=60_000))]
     pub(crate) window: u32,
-    /// Messages published per second over all publishers; latencies then count from the moment each was due.
+    /// Messages per second over all publishers; latency then counts from each message's scheduled time.
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<NonZeroU32>,
     /// How long to measure, in seconds.
     #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=86_400))]
     pub(crate) duration_s: u32,
-    /// How long to send before that without measuring, in milliseconds.
+    /// Warm-up time before the measurement, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(0..=600_000))]
     pub(crate) warm_up_ms: u32,
-    /// What every topic begins with, and every client id; a number follows.
+    /// Prefix of every topic and client id; a number follows.
     #[arg(long, value_name = "TEXT", default_value = "bench")]
     pub(crate) topic_prefix: String,
     /// MQTT user name.
@@ -199,39 +199,39 @@ pub(crate) struct BenchPublishArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct BenchStormArguments {
-    /// Broker addresses; connections are spread over them in turn.
+    /// Broker addresses, used round-robin.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:1883")]
     pub(crate) target: Vec<String>,
-    /// How many clients there are.
+    /// Number of clients.
     #[arg(long, value_name = "N", default_value = "3000")]
     pub(crate) count: NonZeroU32,
-    /// How many of a hundred are dropped; the others are to notice nothing.
+    /// Percentage of clients to drop; the others should be unaffected.
     #[arg(long, value_name = "PERCENT", default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
     pub(crate) share: u8,
-    /// How many may wait for their CONNACK at the same time.
+    /// Maximum connects in flight.
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) inflight: u32,
-    /// Longest pause before a client tries again, in milliseconds. Each pause is drawn between a fifth of it and all of it.
+    /// Maximum retry delay, in milliseconds. Each delay is random, between 20 % and 100 % of this.
     #[arg(long, value_name = "MS", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=600_000))]
     pub(crate) pause_ms: u32,
-    /// How long all of it may take from the drop on, and the connecting before it as well, in seconds.
+    /// Timeout in seconds, both for the initial connects and for the recovery after the drop.
     #[arg(long, value_name = "S", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=3_600))]
     pub(crate) within_s: u32,
-    /// Who was dropped stays away: measured is how long until `--status-url` says so of each.
+    /// Do not reconnect; measure the time until `--status-url` reports every dropped client offline.
     #[arg(long, requires = "status_url")]
     pub(crate) stay_away: bool,
-    /// Ask here meanwhile whether the clients are online, one after the other; several are spread over the connections. Plain
-    /// http only, with the clients' account.
+    /// URLs for status queries during the storm, distributed over the connections. The clients are queried in turn,
+    /// with their own user. Plain HTTP only.
     #[arg(long, value_name = "URL")]
     pub(crate) status_url: Vec<String>,
-    /// Questions per second, from two seconds before the drop on.
+    /// Status queries per second, starting two seconds before the drop.
     #[arg(long, value_name = "N", default_value = "1000", requires = "status_url")]
     pub(crate) status_rate: NonZeroU32,
-    /// Connections that ask.
+    /// Number of connections for status queries.
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     #[arg(requires = "status_url")]
     pub(crate) status_connections: u32,
-    /// Path asked: `{id}` is the id URL-encoded.
+    /// Request path: `{id}` is the URL-encoded id.
     #[arg(long, value_name = "PATH", default_value = "/client-id/{id}/status", requires = "status_url")]
     pub(crate) path_template: String,
     #[command(flatten)]
@@ -244,16 +244,16 @@ pub(crate) struct BenchStormArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct BenchSessionsArguments {
-    /// What happens to each session.
+    /// The step to run for each session.
     #[arg(value_enum)]
     pub(crate) step: Step,
-    /// Broker addresses; connections are spread over them, and go to the next where one cannot serve.
+    /// Broker addresses; connections are distributed over them, and fail over to the next.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:1883")]
     pub(crate) target: Vec<String>,
-    /// How many sessions there are.
+    /// Number of sessions.
     #[arg(long, value_name = "N", default_value = "1000")]
     pub(crate) count: NonZeroU32,
-    /// How many are worked on at the same time.
+    /// Maximum sessions in progress at once.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=2_000))]
     pub(crate) inflight: u32,
     /// Messages for each session.
@@ -262,7 +262,7 @@ pub(crate) struct BenchSessionsArguments {
     /// Bytes of each payload, at least 2.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(2..=65_536))]
     pub(crate) payload_bytes: u32,
-    /// How long the step may take for one session, in milliseconds.
+    /// Timeout for one session's step, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     pub(crate) timeout_ms: u64,
     /// MQTT user name.
@@ -280,13 +280,13 @@ pub(crate) struct BenchSessionsArguments {
 /// The clients that only connect and stay.
 #[derive(Args, Debug)]
 pub(crate) struct DeviceArguments {
-    /// MQTT as the clients speak it: 4 is 3.1.1.
+    /// MQTT protocol level; 4 is 3.1.1.
     #[arg(long, value_name = "VERSION", default_value_t = 4, value_parser = clap::value_parser!(u8).range(4..=5))]
     pub(crate) mqtt_version: u8,
-    /// Resume or begin persistent sessions. They stay until they expire: with MQTT 5 after two minutes.
+    /// Use persistent sessions. They remain until they expire: with MQTT 5, after two minutes.
     #[arg(long)]
     pub(crate) persistent: bool,
-    /// Keep-alive announced, in seconds; pings keep the connections open. 0 is none.
+    /// Keep-alive in seconds; clients send pings to stay connected. 0 disables it.
     #[arg(long, value_name = "S", default_value_t = 60)]
     pub(crate) keep_alive: u16,
     /// MQTT user name.
@@ -295,17 +295,17 @@ pub(crate) struct DeviceArguments {
     /// MQTT password.
     #[arg(long, value_name = "PASSWORD", env = "ROLLCALL_PASSWORD", hide_env_values = true)]
     pub(crate) password: Option<String>,
-    /// How long the TCP connection and the CONNACK may take together, in milliseconds.
+    /// Timeout for the TCP connection and the CONNACK together, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     pub(crate) timeout_ms: u64,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct IdArguments {
-    /// What every id begins with; a number follows.
+    /// Prefix of every client id; a number follows.
     #[arg(long, value_name = "TEXT", default_value = "VIN")]
     pub(crate) id_prefix: String,
-    /// Digits of the number, filled up with zeros; 0 fills nothing up.
+    /// Width of the number, padded with zeros; 0 disables padding.
     #[arg(long, value_name = "N", default_value_t = 7, value_parser = clap::value_parser!(u8).range(0..=20))]
     pub(crate) id_digits: u8,
     /// The first number.
@@ -315,10 +315,10 @@ pub(crate) struct IdArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct MeasuredArguments {
-    /// Server processes on this machine whose processor time and memory are reported as well.
+    /// Process ids of local servers whose CPU time and memory are also reported.
     #[arg(long, value_name = "PID", num_args = 1.., value_delimiter = ',')]
     pub(crate) server_pid: Vec<u32>,
-    /// Threads of the load generator; with one it takes at most one core.
+    /// Load generator threads; one thread uses at most one core.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) threads: u16,
     /// Print JSON.

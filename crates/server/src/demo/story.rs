@@ -86,7 +86,7 @@ impl Story {
         }
         self.judge(&self.truth.clone(), AT_ONCE_MAX).await?;
 
-        output::line("\nAsk yourself, any node:")?;
+        output::line("\nQuery any node:")?;
         for node in &self.nodes {
             output::line(format_args!(
                 "  curl --header \"Authorization: {}\" http://127.0.0.1:{}/client-id/{}/status",
@@ -95,7 +95,8 @@ impl Story {
                 IDS[0]
             ))?;
         }
-        output::line("")
+        let admin = self.nodes[0].ports().admin;
+        output::line(format_args!("\nConsole: http://127.0.0.1:{admin}/ (user {USERNAME}, password {PASSWORD})\n"))
     }
 
     /// Stays until a node ends by itself.

@@ -11,32 +11,32 @@ pub(crate) struct ManagementArguments {
     pub(crate) url: String,
     #[command(flatten)]
     pub(crate) account: AccountArguments,
-    /// On a node's own machine, in place of an account: its configuration file, whose cluster secret is the proof.
+    /// Authenticate with the cluster secret from this node configuration file instead of a user.
     #[arg(long, value_name = "FILE", env = "ROLLCALL_AS_NODE")]
     pub(crate) as_node: Option<PathBuf>,
-    /// Print JSON, one object a line.
+    /// Print JSON, one object per line.
     #[arg(long, default_value_if("json_lines", "true", "true"))]
     pub(crate) json: bool,
-    /// The same with a line for each node, user or policy of a list.
+    /// Print JSON, with a separate line for each node, user or policy in a list.
     #[arg(long)]
     pub(crate) json_lines: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct ClientsArguments {
-    /// Only clients whose id begins with this.
+    /// Only clients whose id has this prefix.
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<String>,
     /// Only clients online on this node.
     #[arg(long, value_name = "NAME")]
     pub(crate) node: Option<String>,
-    /// Only clients of this account.
+    /// Only clients of this user.
     #[arg(long, value_name = "NAME")]
     pub(crate) username: Option<String>,
-    /// Only clients that are online; with `=false`, only those that are not.
+    /// Only online clients; with `=false`, only offline clients.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) online: Option<bool>,
-    /// So many at most.
+    /// Maximum number of clients to list.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
     #[command(flatten)]
@@ -48,7 +48,7 @@ pub(crate) struct KickArguments {
     /// The client id.
     #[arg(value_name = "ID")]
     pub(crate) id: String,
-    /// End its session as well: what waits for it is gone.
+    /// Also delete the client's session, including its queued messages.
     #[arg(long)]
     pub(crate) delete_session: bool,
     #[command(flatten)]
@@ -67,7 +67,7 @@ pub(crate) enum SessionsCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct SessionListArguments {
-    /// So many at most.
+    /// Maximum number of sessions to list.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<usize>,
     #[command(flatten)]
@@ -88,7 +88,7 @@ pub(crate) struct DrainArguments {
     /// The node's name.
     #[arg(value_name = "NODE", value_parser = node_name)]
     pub(crate) name: String,
-    /// Let it serve again.
+    /// Let the node serve clients again.
     #[arg(long)]
     pub(crate) undo: bool,
     #[command(flatten)]
@@ -97,10 +97,10 @@ pub(crate) struct DrainArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct RefusalsArguments {
-    /// Only those with this text in client id, account or address.
+    /// Only entries whose client id, user or address contains this text.
     #[arg(value_name = "TEXT")]
     pub(crate) text: Option<String>,
-    /// At most so many, the latest first.
+    /// Maximum number of entries, newest first.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) limit: u32,
     #[command(flatten)]
@@ -109,11 +109,11 @@ pub(crate) struct RefusalsArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct LogLevelArguments {
-    /// What it logs from now on, until it ends: error, warn, info, debug, trace, or such as `info,rollcall_raft=debug`.
-    /// Without it, what it logs is told.
+    /// New log level until the node exits: error, warn, info, debug, trace, or directives such as
+    /// `info,rollcall_raft=debug`. If omitted, prints the current level.
     #[arg(value_name = "LEVEL")]
     pub(crate) directives: Option<String>,
-    /// Of the node whose admin address this is.
+    /// Selects the node by its admin address.
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }
@@ -131,7 +131,7 @@ pub(crate) struct JoinArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct WaitArguments {
-    /// How long to wait, in seconds; then the exit code is 1.
+    /// Timeout in seconds; exits with 1 when it expires.
     #[arg(long, value_name = "S", default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(crate) timeout_s: u64,
 }
@@ -141,7 +141,7 @@ pub(crate) struct BackupArguments {
     /// The file to write; `-` is standard output.
     #[arg(long, short, value_name = "FILE", default_value = "rollcall.backup")]
     pub(crate) output: PathBuf,
-    /// Replace the file if it is there.
+    /// Overwrite the file if it exists.
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
@@ -150,10 +150,10 @@ pub(crate) struct BackupArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArguments {
-    /// The backup.
+    /// The backup file.
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Only check that the file is a whole backup; no node is asked.
+    /// Only verify that the file is a complete backup; contacts no node.
     #[arg(long)]
     pub(crate) check: bool,
     #[command(flatten)]
@@ -166,11 +166,11 @@ pub(crate) enum UsersCommand {
     List(ListArguments),
     /// Add a user.
     Add(UserAddArguments),
-    /// Give a user another role; it keeps its password.
+    /// Change a user's role; the password is unchanged.
     Role(UserRoleArguments),
     /// Remove a user; its connections are closed on all nodes.
     Remove(NamedArguments),
-    /// Give a user another password.
+    /// Change a user's password.
     Password(UserPasswordArguments),
 }
 
@@ -182,7 +182,7 @@ pub(crate) struct ListArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct NamedArguments {
-    /// Its name.
+    /// Name of the user or policy.
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
     #[command(flatten)]
@@ -194,7 +194,7 @@ pub(crate) struct UserAddArguments {
     /// The user's name.
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
-    /// What it may do.
+    /// The user's role.
     #[arg(long, value_enum, value_name = "ROLE", default_value = "client")]
     pub(crate) role: UserRole,
     #[command(flatten)]
@@ -208,7 +208,7 @@ pub(crate) struct UserRoleArguments {
     /// The user's name.
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
-    /// What it may do from now on.
+    /// The new role.
     #[arg(value_enum, value_name = "ROLE")]
     pub(crate) role: UserRole,
     #[command(flatten)]
@@ -235,13 +235,13 @@ pub(crate) struct NewPasswordArguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum UserRole {
-    /// MQTT and the status query, as policies allow.
+    /// Use MQTT and status queries, as policies allow.
     Client,
-    /// Reads the management API.
+    /// Also read the management API.
     Viewer,
-    /// Operates clients and nodes.
+    /// Also manage clients and nodes.
     Operator,
-    /// Everything.
+    /// Full access.
     Admin,
 }
 
@@ -259,23 +259,23 @@ impl UserRole {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum PoliciesCommand {
-    /// List policies in the order they are tried.
+    /// List policies in evaluation order.
     List(ListArguments),
     /// Print one policy as JSON.
     Show(NamedArguments),
-    /// Put policies from a file: each replaces the one of its name where it stands, or is added at the end.
+    /// Load policies from a file; each replaces the policy of the same name in place, or is appended.
     Set(PolicySetArguments),
-    /// Move a policy to another place in the order: the first that matches decides.
+    /// Change a policy's position; the first matching policy decides.
     Place(PolicyPlaceArguments),
     /// Remove a policy.
     Remove(NamedArguments),
-    /// Say which rule decides about a request that somebody might make.
+    /// Show which rule would allow or deny a request.
     Explain(PolicyExplainArguments),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct PolicySetArguments {
-    /// JSON: one policy, several in an array, or what `list --json` prints; `-` is standard input.
+    /// JSON file with one policy, an array of policies, or the output of `list --json`; `-` is standard input.
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
     #[command(flatten)]
@@ -287,7 +287,7 @@ pub(crate) struct PolicyPlaceArguments {
     /// The policy's name.
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
-    /// Its place afterwards: 0 is the first; beyond the end means the end.
+    /// New position, from 0; a position past the end moves the policy to the end.
     #[arg(value_name = "PLACE")]
     pub(crate) place: u32,
     #[command(flatten)]
@@ -296,35 +296,35 @@ pub(crate) struct PolicyPlaceArguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AskedAction {
-    /// To connect.
+    /// Connect.
     Connect,
-    /// To publish.
+    /// Publish.
     Pub,
-    /// To subscribe.
+    /// Subscribe.
     Sub,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct PolicyExplainArguments {
-    /// What somebody wants to do.
+    /// The action to test.
     #[arg(value_enum, value_name = "ACTION")]
     pub(crate) action: AskedAction,
-    /// The topic or the filter, of `pub` and `sub`.
+    /// The topic for `pub`, or the filter for `sub`.
     #[arg(value_name = "TOPIC", required_if_eq_any = [("action", "pub"), ("action", "sub")])]
     pub(crate) topic: Option<String>,
-    /// As which client; `pub` and `sub` need one.
+    /// Client id of the request; required for `pub` and `sub`.
     #[arg(long, value_name = "ID", required_if_eq_any = [("action", "pub"), ("action", "sub")])]
     pub(crate) client_id: Option<String>,
-    /// As which account.
+    /// User of the request.
     #[arg(long, value_name = "NAME")]
     pub(crate) username: Option<String>,
-    /// From which address.
+    /// Source address of the request.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) ip: Option<IpAddr>,
-    /// With this QoS.
+    /// QoS of the request.
     #[arg(long, value_name = "QOS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
     pub(crate) qos: u8,
-    /// With the RETAIN flag.
+    /// Set the RETAIN flag.
     #[arg(long)]
     pub(crate) retain: bool,
     #[command(flatten)]
