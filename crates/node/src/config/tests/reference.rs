@@ -114,9 +114,9 @@ fn default_of(key: &Key) -> Option<String> {
 
 fn render_example() -> String {
     let mut text = String::from(
-        "# Every key of Rollcall's configuration with its default. Generated from the code; a test holds both together.\n\
+        "# Every key of Rollcall's configuration with its default. Generated from the code.\n\
          # Lines that begin with a # and no space are keys without a default, or entries of a list.\n\
-         # Every key can also be set by an environment variable, which wins: ROLLCALL_<SECTION>__<KEY>,\n\
+         # Every key can also be set by an environment variable, which overrides the file: ROLLCALL_<SECTION>__<KEY>,\n\
          # such as ROLLCALL_CLUSTER__LEASE_MS. In [limits], 0 is off.\n",
     );
     let mut section = "";
