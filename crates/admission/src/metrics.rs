@@ -7,7 +7,7 @@ use rollcall_contracts::Rated;
 pub(crate) const QUOTA_LIMITED_TOTAL: &str = "rollcall_quota_limited_total";
 /// Credentials checked, by result (`ok`, `rejected`, `unavailable`); those the cache knew are not counted.
 pub(crate) const AUTHENTICATIONS_TOTAL: &str = "rollcall_authentications_total";
-/// What the authenticators said, by authenticator and result (`accepted`, `refused`, `ignored`, `unavailable`).
+/// Authenticator decisions, by authenticator and result (`accepted`, `refused`, `ignored`, `unavailable`).
 pub(crate) const AUTHENTICATOR_RESULTS_TOTAL: &str = "rollcall_authenticator_results_total";
 /// Password hashes computed.
 pub(crate) const PASSWORD_HASHES_TOTAL: &str = "rollcall_password_hashes_total";
@@ -28,7 +28,7 @@ impl AdmissionMetrics {
     pub(crate) fn new() -> Self {
         describe_counter!(QUOTA_LIMITED_TOTAL, "refused because a limit was reached, by kind of limit");
         describe_counter!(AUTHENTICATIONS_TOTAL, "credentials checked, by result; cached ones are not counted");
-        describe_counter!(AUTHENTICATOR_RESULTS_TOTAL, "what the authenticators said, by authenticator and result");
+        describe_counter!(AUTHENTICATOR_RESULTS_TOTAL, "authenticator decisions, by authenticator and result");
         describe_counter!(PASSWORD_HASHES_TOTAL, "password hashes computed");
         AdmissionMetrics {
             limited_messages: counter!(QUOTA_LIMITED_TOTAL, "kind" => "messages"),

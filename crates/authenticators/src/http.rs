@@ -151,7 +151,7 @@ impl HttpAuthenticator {
     /// # Errors
     /// When something in the settings cannot be used.
     pub fn new(settings: &HttpSettings) -> Result<Self, SetupError> {
-        describe_histogram!(REQUEST_SECONDS, "seconds of requests to the HTTP authenticator, waiting included");
+        describe_histogram!(REQUEST_SECONDS, "duration of requests to the HTTP authenticator, including queueing");
         let template =
             |of: String, text: &str| Template::parse(text).map_err(|error| SetupError::new(format!("{of}: {error}")));
         let url = template("url".to_owned(), &settings.url)?;

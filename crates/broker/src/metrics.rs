@@ -49,12 +49,16 @@ pub fn describe_metrics() {
         Unit::Count,
         "publishes whose acknowledgement waited for a slow consumer of this node"
     );
-    describe_counter!(SESSIONS_STUCK, Unit::Count, "times a slow consumer took nothing and was waited for no more");
-    describe_counter!(LIMITED, Unit::Count, "refused or cut because a limit was reached, by kind of limit");
+    describe_counter!(
+        SESSIONS_STUCK,
+        Unit::Count,
+        "times that backpressure was lifted because a slow consumer made no progress"
+    );
+    describe_counter!(LIMITED, Unit::Count, "requests rejected or capped by a limit, by kind of limit");
     describe_gauge!(
         SUBSCRIPTIONS,
         Unit::Count,
-        "subscriptions of this node's sessions, and of those away in the inbox groups that it leads"
+        "subscriptions of this node's sessions, and of offline sessions in the inbox groups that it leads"
     );
     describe_gauge!(
         "rollcall_shared_lag",

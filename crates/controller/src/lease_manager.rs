@@ -23,7 +23,7 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Promises that this node saw broken, by invariant; the groups count theirs under the same name.
+/// Invariant violations detected on this node, including its Raft groups, by invariant.
 const VIOLATIONS: &str = "rollcall_invariant_violations_total";
 const GRANTED: &str = "rollcall_quota_granted_per_second";
 const GRANTED_AT_A_TIME: &str = "rollcall_quota_granted_at_a_time";
@@ -64,11 +64,15 @@ impl LeaseManager {
         limits: OfRates<u32>,
         levels: OfCapacities<u32>,
     ) -> Self {
-        metrics::describe_gauge!(GRANTED, metrics::Unit::Count, "units a second that all nodes may use, by the leader");
+        metrics::describe_gauge!(
+            GRANTED,
+            metrics::Unit::Count,
+            "units per second granted to all nodes, reported by the leader"
+        );
         metrics::describe_gauge!(
             GRANTED_AT_A_TIME,
             metrics::Unit::Count,
-            "connections and subscriptions that all nodes may have, by the leader"
+            "connections and subscriptions granted to all nodes, reported by the leader"
         );
         metrics::counter!(VIOLATIONS, "invariant" => "quota_is_never_exceeded").increment(0);
         let (table, grants) = (LeaseTable::default(), limits.map(GrantTable::new));

@@ -11,7 +11,7 @@ use rollcall_raft::payload;
 use rollcall_types::{Message, MessageProperties, NodeId};
 use std::{sync::Arc, time::Duration};
 
-/// Messages that other nodes brought for this node's subscribers.
+/// Messages received from other nodes for this node's subscribers.
 const RECEIVED: &str = "rollcall_peer_messages_received_total";
 
 /// Hands what comes to this node's subscribers, and to its view of the peers' routes.

@@ -17,7 +17,7 @@ pub(crate) const STATUS_QUERIES_TOTAL: &str = "rollcall_status_queries_total";
 /// not the number of queries: `rollcall_status_queries_total` is.
 pub(crate) const STATUS_QUERY_SECONDS: &str = "rollcall_status_query_seconds";
 
-/// Larger questions answered, by question and HTTP status.
+/// Queries other than a single status, by kind and HTTP status.
 pub(crate) const QUESTIONS_TOTAL: &str = "rollcall_questions_total";
 /// Seconds from a larger question's complete head to its answer, but for long polls. A sample like that of status queries.
 pub(crate) const QUESTION_SECONDS: &str = "rollcall_question_seconds";
@@ -27,7 +27,7 @@ pub(crate) const CALLS_TOTAL: &str = "rollcall_http_calls_total";
 pub(crate) const CALL_SECONDS: &str = "rollcall_http_call_seconds";
 /// Limits reached; described where MQTT counts them.
 pub(crate) const LIMITED_TOTAL: &str = "rollcall_quota_limited_total";
-/// Long polls that wait now.
+/// Long polls in progress.
 pub(crate) const LONG_POLLS_WAITING: &str = "rollcall_long_polls_waiting";
 
 /// A recorder keeps each observation until it is next drained, so there is a bound to how many come in.
@@ -62,10 +62,7 @@ pub(crate) struct StatusMetrics {
 impl StatusMetrics {
     pub(crate) fn new() -> Self {
         describe_counter!(STATUS_QUERIES_TOTAL, "status queries answered, by HTTP status");
-        describe_histogram!(
-            STATUS_QUERY_SECONDS,
-            "seconds from a status query's complete head to its answer; a sample"
-        );
+        describe_histogram!(STATUS_QUERY_SECONDS, "latency of status queries, from the complete request head, sampled");
         StatusMetrics {
             by_code: CODES.map(|(_, label)| counter!(STATUS_QUERIES_TOTAL, "code" => label)),
             seconds: histogram!(STATUS_QUERY_SECONDS),
@@ -136,11 +133,14 @@ impl OneQuestion {
 
 impl QuestionMetrics {
     pub(crate) fn new() -> Self {
-        describe_counter!(QUESTIONS_TOTAL, "larger questions answered, by question and HTTP status");
-        describe_histogram!(QUESTION_SECONDS, "seconds from a larger question's complete head to its answer; a sample");
-        describe_counter!(CALLS_TOTAL, "messages and changes asked for over HTTP, by call and HTTP status");
-        describe_histogram!(CALL_SECONDS, "seconds until a message or change over HTTP is answered; a sample");
-        describe_gauge!(LONG_POLLS_WAITING, "long polls that wait now");
+        describe_counter!(QUESTIONS_TOTAL, "queries other than a single status, by kind and HTTP status");
+        describe_histogram!(
+            QUESTION_SECONDS,
+            "latency of queries other than a single status, from the complete request head, sampled"
+        );
+        describe_counter!(CALLS_TOTAL, "HTTP publish and change requests, by call and HTTP status");
+        describe_histogram!(CALL_SECONDS, "latency of HTTP publish and change requests, sampled");
+        describe_gauge!(LONG_POLLS_WAITING, "long polls in progress");
         QuestionMetrics {
             batch: OneQuestion::new("batch"),
             presence: OneQuestion::new("presence"),

@@ -6,27 +6,27 @@ use rollcall_types::NodeId;
 
 /// Calls to other nodes that have ended, by result.
 const CALLS: &str = "rollcall_mesh_calls_total";
-/// Times that a bound of the mesh was reached, by bound.
+/// Times that a limit of inter-node traffic was reached, by limit.
 const LIMITS: &str = "rollcall_mesh_limits_total";
-/// Calls that went over a relay: out of this node, in to it, and through it for two others.
+/// Relayed calls: sent by this node, received by it, or forwarded between two other nodes.
 const RELAYED: &str = "rollcall_mesh_relayed_total";
 /// Calls received from other nodes.
 const RECEIVED: &str = "rollcall_mesh_calls_received_total";
 /// Batches of frames written to other nodes.
 const BATCHES: &str = "rollcall_mesh_batches_sent_total";
-/// Frames in those batches; how many share one shows how well calls share messages.
+/// Frames sent to other nodes; divide by batches for the mean batch size.
 const FRAMES: &str = "rollcall_mesh_frames_sent_total";
 /// Links that this node dialled and that are up.
 const LINKS: &str = "rollcall_mesh_links";
 /// Links that broke.
 const BREAKS: &str = "rollcall_mesh_link_breaks_total";
-/// Connections of peers that did not prove what they had to.
+/// Peer connections that were rejected in the handshake.
 const REJECTED: &str = "rollcall_mesh_peers_rejected_total";
 /// Bytes of snapshots sent to other nodes.
 const SNAPSHOT_SENT: &str = "rollcall_mesh_snapshot_sent_bytes_total";
 /// Bytes of snapshots received from other nodes.
 const SNAPSHOT_RECEIVED: &str = "rollcall_mesh_snapshot_received_bytes_total";
-/// 1 while calls to a peer go over a relay, 0 once they no longer do; ids of both.
+/// 1 while calls to a peer use a relay, otherwise 0; the labels are node ids.
 const RELAYED_PAIRS: &str = "rollcall_mesh_relayed_pairs";
 
 /// The handles of one mesh.

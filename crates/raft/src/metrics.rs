@@ -2,9 +2,9 @@
 
 use metrics::{Counter, Histogram};
 
-/// Read points asked for.
+/// Read points (Raft read indexes) requested.
 pub const READ_POINTS: &str = "rollcall_read_points_total";
-/// Status questions that shared one read point.
+/// Status queries that shared one read point.
 pub const READS_PER_READ_POINT: &str = "rollcall_reads_per_read_point";
 /// Seconds from proposing an entry to its outcome, at the leader.
 pub const COMMIT_SECONDS: &str = "rollcall_raft_commit_seconds";

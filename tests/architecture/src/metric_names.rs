@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Where the table stands, from the root.
 pub const PAGE: &str = "docs/reference/metrics.md";
 
-const HEADER: &str = "| name | kind | labels | what it says |\n|---|---|---|---|\n";
+const HEADER: &str = "| name | kind | labels | description |\n|---|---|---|---|\n";
 const PREFIX: &str = "rollcall_";
 /// Stands for values that the code makes.
 const OTHERS: &str = "…";

@@ -82,7 +82,10 @@ impl ScramSha256 {
     /// Over the users of this admission. The metrics recorder must be installed before.
     #[must_use]
     pub fn new(admission: Arc<Admission>) -> Self {
-        describe_counter!(WITHOUT_KEYS_TOTAL, "SCRAM exchanges of users whose password was set before it was offered");
+        describe_counter!(
+            WITHOUT_KEYS_TOTAL,
+            "SCRAM exchanges of users whose password was set before SCRAM was enabled"
+        );
         let mut nobody = [0; SCRAM_KEY_BYTES];
         rand::rng().fill_bytes(&mut nobody);
         let (metrics, without_keys) = (LinkMetrics::of("scram"), counter!(WITHOUT_KEYS_TOTAL));

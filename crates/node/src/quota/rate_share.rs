@@ -18,7 +18,7 @@ use std::{
 
 /// Demand is counted over this time at least: in less, a few requests would look like many.
 const COUNTED_FOR: Duration = Duration::from_millis(400);
-/// Units a second that this node may admit of each of the instance's rates; 0 without a limit.
+/// This node's share of each cluster-wide rate limit, per second; 0 without a limit.
 const GRANT: &str = "rollcall_quota_grant_per_second";
 const DEMAND: &str = "rollcall_quota_demand_per_second";
 const OWED: &str = "rollcall_quota_owed";
@@ -65,13 +65,13 @@ impl NodeQuota {
         levels: CapacityShare,
     ) -> Self {
         use metrics::{Unit, describe_gauge};
-        let what = "units a second that this node may admit of each of the instance's rates; 0 without a limit";
+        let what = "this node's share of each cluster-wide rate limit, per second; 0 without a limit";
         describe_gauge!(GRANT, Unit::Count, what);
-        describe_gauge!(DEMAND, Unit::Count, "units a second that it was asked for, admitted or not");
+        describe_gauge!(DEMAND, Unit::Count, "units per second requested on this node, whether admitted or not");
         describe_gauge!(
             OWED,
             Unit::Count,
-            "messages delivered beyond this node's grant and not paid for: nothing new is admitted meanwhile"
+            "deliveries in excess of this node's quota; it admits no new messages until this returns to 0"
         );
         let mut even = even.into_iter();
         let rates = limits.map(|limit| Part {

@@ -102,7 +102,7 @@ impl EventFeeds {
         metrics::describe_counter!(
             MISSED,
             metrics::Unit::Count,
-            "times that events were no longer kept when this node came to read them for its subscribers"
+            "times that events expired before this node read them for its subscribers"
         );
         metrics::counter!(MISSED).increment(0);
         let partitions = (0..groups.topology().partitions).map(PartitionId);
