@@ -5,7 +5,7 @@ use crate::last_second::LastSecond;
 use arc_swap::ArcSwap;
 use governor::{
     Quota, RateLimiter,
-    clock::{Clock, DefaultClock},
+    clock::{Clock, MonotonicClock},
     middleware::StateInformationMiddleware,
     state::{InMemoryState, NotKeyed},
 };
@@ -42,7 +42,7 @@ impl Share {
 pub(crate) struct Rate {
     burst_percent: u32,
     state: ArcSwap<State>,
-    clock: DefaultClock,
+    clock: MonotonicClock,
     began: Instant,
     asked: AtomicU64,
     spent: LastSecond,
@@ -54,8 +54,9 @@ enum State {
     Closed,
 }
 
-/// A limiter that reports its remaining capacity.
-type Limiter = RateLimiter<NotKeyed, InMemoryState, DefaultClock, StateInformationMiddleware>;
+/// A limiter that reports its remaining capacity. governor's default clock is calibrated once and drifts from the system's, which
+/// would make a retry time too short.
+type Limiter = RateLimiter<NotKeyed, InMemoryState, MonotonicClock, StateInformationMiddleware>;
 
 struct Bucket {
     limiter: Limiter,
@@ -72,7 +73,7 @@ impl Rate {
         Rate {
             burst_percent,
             state,
-            clock: DefaultClock::default(),
+            clock: MonotonicClock,
             began: Instant::now(),
             asked: AtomicU64::new(0),
             spent: LastSecond::new(),
@@ -189,7 +190,8 @@ impl State {
         };
         let burst = burst_of(per_second, burst_percent);
         State::Limited(Bucket {
-            limiter: RateLimiter::direct(Quota::per_second(per_second).allow_burst(burst)).with_middleware(),
+            limiter: RateLimiter::direct_with_clock(Quota::per_second(per_second).allow_burst(burst), MonotonicClock)
+                .with_middleware(),
             per_second,
             burst,
             owed_until: AtomicU64::new(0),
@@ -246,7 +248,7 @@ impl Bucket {
         self.limiter.check().map_or(0, |left| left.remaining_burst_capacity())
     }
 
-    fn take(&self, n: NonZeroU32, clock: &DefaultClock) -> Result<(), Duration> {
+    fn take(&self, n: NonZeroU32, clock: &MonotonicClock) -> Result<(), Duration> {
         let outcome = match n.get() {
             1 => self.limiter.check().map(drop),
             // `n` is at most the burst, so there is room for it in principle.
