@@ -82,6 +82,9 @@ async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Can
         let every = Duration::from_millis(terms.heartbeat_interval_ms().max(1));
         let sent = gate.now();
         let mut soon = false;
+        let known_leader = renewal.groups.cluster().handle().leader();
+        // The previous leader may never reply, and the lease has little time left after an election.
+        let new_leader = || renewal.groups.cluster().handle().leader().filter(|leader| Some(*leader) != known_leader);
         let beat = heartbeat(renewal, sequence, hint.take(), every * 2);
         let look = every / LOOKS_PER_HEARTBEAT;
         tokio::pin!(beat);
@@ -94,6 +97,9 @@ async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Can
                     if *held.borrow() && !gate.may_serve(owner.incarnation) {
                         metrics::counter!(LEASES_LOST).increment(1);
                         return LeaseEnd::RanOut;
+                    }
+                    if let Some(leader) = new_leader() {
+                        break Beat::Elsewhere(leader);
                     }
                 }
             }
@@ -134,7 +140,7 @@ async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Can
             every.saturating_sub(Duration::from_millis(boot_time().since(sent.boot))).max(Duration::from_millis(5))
         };
         let next = tokio::time::Instant::now() + pause;
-        while tokio::time::Instant::now() < next {
+        while tokio::time::Instant::now() < next && new_leader().is_none() {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return LeaseEnd::Stopped,
