@@ -48,7 +48,7 @@ impl Broker {
         Ok(())
     }
 
-    fn is_of_deleted_user(&self, session: &SessionView) -> bool {
+    pub(crate) fn is_of_deleted_user(&self, session: &SessionView) -> bool {
         let identity = SessionIdentity::from_bytes(&session.username, &session.identity);
         identity.is_some_and(|identity| self.admission.is_deleted(&identity.account))
     }

@@ -5,6 +5,7 @@
 
 pub(crate) mod attach;
 mod barriers;
+mod ended_shares;
 pub(crate) mod import;
 pub(crate) mod link;
 mod path_change;

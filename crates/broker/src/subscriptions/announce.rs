@@ -27,7 +27,7 @@ pub enum Subscribed {
 
 /// The answers to a SUBSCRIBE once the other nodes know of it. Resolves within a deadline. Dropping it leaves the
 /// subscriptions to their session.
-pub struct LaterAnswers(Pin<Box<dyn Future<Output = Vec<SubscribeAnswer>> + Send>>);
+pub struct LaterAnswers(pub(super) Pin<Box<dyn Future<Output = Vec<SubscribeAnswer>> + Send>>);
 
 impl Future for LaterAnswers {
     type Output = Vec<SubscribeAnswer>;

@@ -4,10 +4,11 @@
 use crate::{
     Broker, Connection, Subscribed,
     publish::rate_wait::wait_ms,
-    subscriptions::{Entered, Granted, Most, NotAdded, PathChange},
+    subscriptions::{Entered, Granted, Most, NotAdded, PathChange, announce::LaterAnswers},
 };
 use rollcall_contracts::{CapacityLimit, Rated, SubscriptionChange};
 use rollcall_inbox::Operation;
+use rollcall_routing::split_shared;
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer, UnsubscribeAnswer};
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -28,13 +29,54 @@ impl Broker {
         user: &[(String, String)],
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
     ) -> Subscribed {
-        let access_version = self.admission.access_version();
-        let over_rate = self.admission.admit(Rated::Subscribes).is_err().then_some(ReasonCode::QuotaExceeded);
         self.limits.ask(CapacityLimit::Subscriptions, filters.len());
+        if self.admission.admit(Rated::Subscribes).is_err() {
+            let refuse =
+                |(_, refused): &(_, Option<_>)| SubscribeAnswer::Refused(refused.unwrap_or(ReasonCode::QuotaExceeded));
+            return Subscribed::Now(filters.iter().map(refuse).collect());
+        }
+        let joined = self.shares_to_join(connection, filters);
+        if joined.is_empty() {
+            return self.add_subscriptions(connection, subscription_id, user, filters);
+        }
+        let (broker, connection, user, filters) = (self.clone(), connection.clone(), user.to_vec(), filters.to_vec());
+        Subscribed::Later(LaterAnswers(Box::pin(async move {
+            broker.await_ended_shares(&connection, &joined).await;
+            match broker.add_subscriptions(&connection, subscription_id, &user, &filters) {
+                Subscribed::Now(answers) => answers,
+                Subscribed::Later(answers) => answers.await,
+            }
+        })))
+    }
+
+    /// The shared subscriptions that the session is about to join, if the cluster can hold parked messages for them.
+    fn shares_to_join(
+        &self,
+        connection: &Connection,
+        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+    ) -> Vec<Arc<str>> {
+        let joins = |(requested, refused): &&(RequestedSubscription, Option<ReasonCode>)| {
+            refused.is_none()
+                && split_shared(&requested.filter).is_some()
+                && self.inbox_log().is_some_and(|log| log.has_format_7())
+                && !self.subscriptions.contains(&connection.session, &requested.filter)
+                && self.refuse_subscription(connection, requested).is_none()
+        };
+        filters.iter().filter(joins).map(|(requested, _)| requested.filter.as_str().into()).collect()
+    }
+
+    fn add_subscriptions(
+        self: &Arc<Self>,
+        connection: &Arc<Connection>,
+        subscription_id: Option<NonZeroU32>,
+        user: &[(String, String)],
+        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+    ) -> Subscribed {
+        let access_version = self.admission.access_version();
         let most = Most { of_client: self.config.client_filters, in_all: self.subscriptions_here_max() };
         let mut paths = PathChange::default();
         let answer = |(requested, refused): &(RequestedSubscription, Option<ReasonCode>)| {
-            let refused = refused.or(over_rate).or_else(|| self.refuse_subscription(connection, requested));
+            let refused = refused.or_else(|| self.refuse_subscription(connection, requested));
             if let Some(code) = refused {
                 return SubscribeAnswer::Refused(code);
             }

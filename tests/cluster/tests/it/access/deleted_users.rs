@@ -5,7 +5,7 @@ use crate::common::{account_connect, assert_closed, call, next_text};
 use crate::inboxes::devices::{WITHIN, arrive, persistent, publish, resume, stop, subscribed, take};
 use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::mqtt::{Connect, Connection, Refused, Version, user_connect};
-use rollcall_test_cluster::{Cluster, deadline};
+use rollcall_test_cluster::{Cluster, deadline, metrics};
 use serde_json::{Value, json};
 
 #[track_caller]
@@ -56,6 +56,40 @@ fn a_new_user_of_the_same_name_inherits_nothing_but_a_changed_user_keeps_all() {
     change(&cluster, "PUT", "users/seller", &json!({"role": "viewer"}));
     assert_eq!(refused(&cluster, 0, &persistent(Version::V5, "kept")), Refused::Code(NOT_AUTHORIZED));
     assert_eq!(take(&mut resume(&cluster, 2, &device("third", "kept")), 2), [3, 4]);
+}
+
+#[test]
+fn a_shared_subscription_that_is_created_again_at_once_has_no_backlog() {
+    let cluster = Cluster::beside_others();
+    put_seller(&cluster, "first");
+    let ends = ["clean start", "clean start without expiry", "new user", "new user and client id"];
+    // Several rounds, because the leader's periodic check sometimes comes first.
+    for (round, end) in ends.iter().cycle().take(3 * ends.len()).enumerate() {
+        let (id, topic) = (format!("member-{round}"), format!("jobs/{round}"));
+        let filter = format!("$share/g/{topic}");
+        subscribed(&cluster, 1, &device("first", &id), &filter, 1).disconnect().unwrap();
+        publish(&cluster, 0, &topic, 1, 0..1);
+        if end.starts_with("new user") {
+            change(&cluster, "DELETE", "users/seller", &Value::Null);
+            put_seller(&cluster, "first");
+        }
+        let next = match *end {
+            "clean start" => Connect { clean: true, ..device("first", &id) },
+            "clean start without expiry" => account_connect(("seller", "first"), Version::V5, &id),
+            "new user" => device("first", &id),
+            _ => device("first", &format!("other-{round}")),
+        };
+        let mut member = subscribed(&cluster, 0, &next, &filter, 1);
+        deadline::until("the old message is dropped", WITHIN, || {
+            let dropped: f64 = (cluster.nodes.iter())
+                .flat_map(|node| metrics::samples(node.addresses.admin, "rollcall_messages_dropped_total").unwrap())
+                .map(|sample| sample.value)
+                .sum();
+            if dropped > round as f64 { Ok(()) } else { Err(format!("{end}: {dropped} drops")) }
+        });
+        publish(&cluster, 0, &topic, 1, 1..2);
+        assert_eq!(take(&mut member, 1), [1], "{end}");
+    }
 }
 
 #[test]
