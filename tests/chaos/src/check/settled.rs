@@ -3,7 +3,7 @@
 
 use super::connections::Connection;
 use super::{Anomaly, Invariant, anomaly, answers, quiet_from};
-use crate::history::{Fault, Op, Operation, Outcome};
+use crate::history::{Fault, Op, Operation, Outcome, QUIET};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// All that can be told from the answers of the time of rest. A cell that never came to rest is a breach of its own.
@@ -23,7 +23,9 @@ pub fn check(
     };
     let mut found = Vec::new();
     let mut states: BTreeMap<&str, BTreeSet<(bool, Option<u64>)>> = BTreeMap::new();
-    for answer in answers(operations).filter(|answer| answer.start >= quiet) {
+    // The clients disconnect when the rest ends, which a query still in flight may see.
+    let rest_end = faults.iter().find(|fault| fault.fault == QUIET).map_or(quiet, |rest| rest.to_ns);
+    for answer in answers(operations).filter(|answer| answer.start >= quiet && answer.end <= rest_end) {
         states.entry(&answer.line.key).or_default().insert((answer.online, answer.line.epoch));
     }
     for (key, states) in &states {
