@@ -1,16 +1,14 @@
 //! The command line: every verb, with the options of those that have no folder of their own. What they do is elsewhere.
 
-use crate::account::AccountArguments;
-use crate::{
-    bench::arguments::BenchCommand,
-    management::arguments::{
-        BackupArguments, ClientsArguments, DrainArguments, JoinArguments, KickArguments, LogLevelArguments,
-        ManagementArguments, PoliciesCommand, RefusalsArguments, RestoreArguments, SessionsCommand, UsersCommand,
-        WaitArguments, node_name,
-    },
+use crate::management::arguments::{
+    BackupArguments, ClientsArguments, DrainArguments, JoinArguments, KickArguments, LogLevelArguments,
+    ManagementArguments, PoliciesCommand, RefusalsArguments, RestoreArguments, SessionsCommand, UsersCommand,
+    WaitArguments, node_name,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
+use rollcall_bench::BenchArguments;
+use rollcall_terminal::account::AccountArguments;
 use std::path::PathBuf;
 
 /// An MQTT broker cluster in which any node reports whether a client is online.
@@ -104,8 +102,7 @@ pub(crate) enum Command {
     /// transition in log order. The last entries of a log may be uncommitted. Changes nothing.
     Inspect(InspectArguments),
     /// Benchmark any MQTT broker or status URL.
-    #[command(subcommand)]
-    Bench(BenchCommand),
+    Bench(BenchArguments),
     /// Validate or show a configuration.
     #[command(subcommand)]
     Config(ConfigCommand),

@@ -1,8 +1,9 @@
 //! Shell completions.
 
-use crate::{cli::Cli, failure::Failure, output};
+use crate::cli::Cli;
 use clap::CommandFactory;
 use clap_complete::Shell;
+use rollcall_terminal::{failure::Failure, output};
 
 /// Prints the completion script of a shell.
 pub(crate) fn print(shell: Shell) -> Result<(), Failure> {

@@ -2,10 +2,10 @@
 
 use crate::{
     cli::{CheckArguments, ShowArguments},
-    failure::Failure,
-    output, telemetry,
+    telemetry,
 };
 use rollcall_node::config::{Config, Loaded};
+use rollcall_terminal::{failure::Failure, output};
 use serde_json::json;
 use std::path::Path;
 

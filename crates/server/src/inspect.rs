@@ -1,7 +1,8 @@
 //! `rollcall inspect`: the transitions on the disk of a node that does not run, one JSON object a line.
 
-use crate::{cli::InspectArguments, failure::Failure, output};
+use crate::cli::InspectArguments;
 use rollcall_node::inspect::{PartitionOnDisk, partitions_on_disk};
+use rollcall_terminal::{failure::Failure, output};
 use serde_json::json;
 
 /// Prints, for each partition, a line with the last log entry on this disk, then a line for each transition.

@@ -3,19 +3,13 @@
 
 #![forbid(unsafe_code)]
 
-mod account;
-mod bench;
 mod cli;
 mod completions;
 mod configuration;
 mod demo;
-mod failure;
 mod inspect;
 mod log_directives;
 mod management;
-mod open_files;
-mod output;
-mod process_usage;
 mod serve;
 mod signals;
 mod status;
@@ -24,10 +18,9 @@ mod utc;
 mod watch;
 mod web_client;
 
-use bench::arguments::BenchCommand;
 use clap::Parser;
 use cli::{Cli, Command, ConfigCommand};
-use failure::Failure;
+use rollcall_terminal::{failure::Failure, output};
 use std::process::ExitCode;
 
 /// Messages are made on one thread and freed on another, which is slow in the C library's allocator.
@@ -68,11 +61,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Users(command) => management::users::run(&command),
         Command::Policies(command) => management::policies::run(&command),
         Command::Inspect(arguments) => inspect::run(&arguments),
-        Command::Bench(BenchCommand::Status(arguments)) => bench::status::run(&arguments),
-        Command::Bench(BenchCommand::Connect(arguments)) => bench::connect::run(&arguments),
-        Command::Bench(BenchCommand::Publish(arguments)) => bench::publish::run(&arguments),
-        Command::Bench(BenchCommand::Storm(arguments)) => bench::storm::run(&arguments),
-        Command::Bench(BenchCommand::Sessions(arguments)) => bench::sessions::run(&arguments),
+        Command::Bench(arguments) => rollcall_bench::run(&arguments),
         Command::Config(ConfigCommand::Check(arguments)) => configuration::check(&arguments),
         Command::Config(ConfigCommand::Show(arguments)) => configuration::show(&arguments),
         Command::Completions(arguments) => completions::print(arguments.shell),

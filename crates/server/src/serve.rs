@@ -1,7 +1,8 @@
 //! `rollcall server`: one node, from its configuration to its drain.
 
-use crate::{cli::ServerArguments, configuration, failure::Failure, open_files, signals::StopRequests, telemetry};
+use crate::{cli::ServerArguments, configuration, signals::StopRequests, telemetry};
 use rollcall_node::{Log, Node, StartError, Stopped, config::Config};
+use rollcall_terminal::{failure::Failure, open_files};
 use std::{env, future::Future, os::unix::process::CommandExt as _, process::Command};
 use tokio::sync::oneshot;
 

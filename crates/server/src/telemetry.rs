@@ -4,11 +4,12 @@
 //! Lines are written by a thread of their own. Whoever reads standard error may stand still; then lines are dropped,
 //! counted and complained of by `/readyz`, and nothing that serves clients waits for the reader.
 
-use crate::{failure::Failure, log_directives};
+use crate::log_directives;
 use rollcall_node::{
     Complaint, Log, LogLevel,
     config::{Config, LogFormat, TelemetryConfig},
 };
+use rollcall_terminal::failure::Failure;
 use rollcall_traces::{Export, TraceSettings};
 use std::{
     io::{self, IsTerminal},

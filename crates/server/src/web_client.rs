@@ -1,6 +1,6 @@
 //! The whole HTTP client, TLS included, of verbs that ask a node. Measuring uses the small one of `http`.
 
-use crate::failure::Failure;
+use rollcall_terminal::failure::Failure;
 use std::time::Duration;
 use ureq::{Agent, config::ConfigBuilder, typestate::AgentScope};
 

@@ -28,7 +28,7 @@ mod tests;
 pub use error::ConfigError;
 pub use keys::{KEYS, Key, Kind};
 pub use rollcall_quota::{Limits, Preset};
-pub use secret::{Secret, SecretPair, SecretUrl, read_secret};
+pub use secret::{Secret, SecretPair, SecretUrl};
 pub use sections::auth::{AuthConfig, BindClientId, BootstrapPolicy, BootstrapUser, PolicyAction, PolicyEffect};
 pub use sections::authenticators::{
     Authenticator, HttpAuthConfig, HttpBodyFormat, HttpMethod, HttpWhenDown, JwksConfig, JwtAlgorithm, JwtConfig,
@@ -47,7 +47,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Longest configuration file or secret file that is read, in bytes.
+/// Longest configuration file that is read, in bytes.
 pub const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Everything that can be set about one node. `Default` is a single-node cluster on loopback.

@@ -1,8 +1,8 @@
 //! Passwords and shared secrets: kept from every log and every listing, and read from the files that hold them.
 
-use super::{Config, ConfigError, FILE_BYTES_MAX};
+use super::{Config, ConfigError};
 use serde::{Deserialize, Serialize, Serializer};
-use std::{fmt, fs, io::Read, path::Path};
+use std::{fmt, path::Path};
 
 /// What stands for a secret wherever a configuration is shown.
 const HIDDEN: &str = "***";
@@ -139,21 +139,9 @@ fn fill(secret: &mut Option<Secret>, file: Option<&Path>, key: &str, file_key: &
 ///
 /// # Errors
 /// When it cannot be read, is empty, too long or no text.
-pub fn read_secret(named_by: &str, path: &Path) -> Result<Secret, ConfigError> {
+fn read_secret(named_by: &str, path: &Path) -> Result<Secret, ConfigError> {
     let failed = |reason: String| ConfigError::SecretFile { key: named_by.to_owned(), path: path.to_owned(), reason };
-    let mut bytes = Vec::new();
-    fs::File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| failed(error.to_string()))?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(failed(format!("it is longer than {FILE_BYTES_MAX} bytes")));
-    }
-    let text = rollcall_text_files::text(&bytes).map_err(|error| failed(error.to_string()))?;
-    let secret = text.strip_suffix('\n').map_or(&*text, |line| line.strip_suffix('\r').unwrap_or(line));
-    if secret.is_empty() {
-        return Err(failed("it is empty".to_owned()));
-    }
-    Ok(Secret::new(secret))
+    rollcall_text_files::read_secret_file(path).map(Secret::new).map_err(failed)
 }
 
 #[cfg(test)]

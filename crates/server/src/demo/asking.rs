@@ -1,8 +1,8 @@
 //! Questions to the nodes' HTTP ports, and waiting until all of them answer.
 
 use super::{PASSWORD, USERNAME, node_process::NodeProcess, verdict::Seen};
-use crate::failure::Failure;
 use rollcall_client::http::{HttpConnection, basic, encode_segment};
+use rollcall_terminal::failure::Failure;
 use std::{
     net::{Ipv4Addr, SocketAddr},
     time::{Duration, Instant},

@@ -1,8 +1,8 @@
 //! The devices: real MQTT connections, each held by a task of its own until it leaves or its node is gone.
 
 use super::{PASSWORD, USERNAME, node_process::NodeProcess};
-use crate::failure::Failure;
 use rollcall_client::mqtt::{Connect, MqttConnection, Version};
+use rollcall_terminal::failure::Failure;
 use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},

@@ -10,9 +10,10 @@ mod ports;
 mod story;
 mod verdict;
 
-use crate::{cli::DemoArguments, failure::Failure, open_files, output, signals::StopRequests};
+use crate::{cli::DemoArguments, signals::StopRequests};
 use node_process::NodeProcess;
 use ports::NodePorts;
+use rollcall_terminal::{failure::Failure, open_files, output};
 use std::{path::Path, time::Duration};
 use story::Story;
 use tempfile::TempDir;

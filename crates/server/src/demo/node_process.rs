@@ -1,7 +1,7 @@
 //! One node of the demo: this very program, started again as `rollcall server`.
 
 use super::{LEASE_MS, PASSWORD, USERNAME, ports::NodePorts};
-use crate::failure::Failure;
+use rollcall_terminal::failure::Failure;
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     fs::{self, File},

@@ -1,6 +1,6 @@
 //! Free ports for the demo's nodes: the familiar ones where they are free, any others where not.
 
-use crate::failure::Failure;
+use rollcall_terminal::failure::Failure;
 use std::net::{Ipv4Addr, TcpListener};
 
 /// The ports of one node.

@@ -7,8 +7,8 @@ use super::{
     node_process::NodeProcess,
     verdict::{Seen, Truth, Verdict},
 };
-use crate::{failure::Failure, output};
 use rollcall_client::http::basic;
+use rollcall_terminal::{failure::Failure, output};
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},

@@ -1,7 +1,7 @@
 //! The options of the operator's verbs about clients, nodes, users and policies.
 
-use crate::account::AccountArguments;
 use clap::{Args, Subcommand, ValueEnum};
+use rollcall_terminal::account::AccountArguments;
 use std::{net::IpAddr, path::PathBuf};
 
 #[derive(Args, Debug)]

@@ -4,9 +4,10 @@ use super::{
     Api,
     arguments::{BackupArguments, RestoreArguments},
 };
-use crate::{failure::Failure, output, web_client};
+use crate::web_client;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rollcall_node::backup_file::{BackupHead, BackupReader, Part};
+use rollcall_terminal::{failure::Failure, output};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{

@@ -4,12 +4,12 @@ use super::{
     Api,
     arguments::{ClientsArguments, KickArguments},
 };
-use crate::{
+use crate::utc::utc;
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
-    utc::utc,
 };
-use rollcall_client::http::encode_segment;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! `rollcall log-level`: what one node logs, read or changed while it runs.
 
 use super::{Api, Method, arguments::LogLevelArguments};
-use crate::{failure::Failure, output};
+use rollcall_terminal::{failure::Failure, output};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

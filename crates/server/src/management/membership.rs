@@ -4,10 +4,9 @@
 use super::{Api, Node};
 use crate::{
     cli::LeaveArguments,
-    failure::Failure,
     management::arguments::{JoinArguments, WaitArguments},
-    output,
 };
+use rollcall_terminal::{failure::Failure, output};
 use serde::Deserialize;
 use serde_json::json;
 use std::{

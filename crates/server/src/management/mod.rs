@@ -11,11 +11,9 @@ pub(crate) mod refusals;
 pub(crate) mod sessions;
 pub(crate) mod users;
 
-use crate::{
-    cli::NodesArguments, configuration, failure::Failure, management::arguments::ManagementArguments, output,
-    web_client,
-};
+use crate::{cli::NodesArguments, configuration, management::arguments::ManagementArguments, web_client};
 use arguments::DrainArguments;
+use rollcall_terminal::{failure::Failure, output};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::{path::Path, time::Duration};
@@ -39,8 +37,6 @@ struct Node {
     mesh: String,
     alive: bool,
     leaving: bool,
-    /// Older nodes do not say it.
-    #[serde(default)]
     draining: bool,
     partitions: u16,
     votes: bool,

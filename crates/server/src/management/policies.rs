@@ -7,11 +7,11 @@ use super::{
         PolicySetArguments,
     },
 };
-use crate::{
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use rollcall_client::http::encode_segment;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{

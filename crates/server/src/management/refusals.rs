@@ -1,12 +1,12 @@
 //! `rollcall refusals`.
 
 use super::{Api, arguments::RefusalsArguments};
-use crate::{
+use crate::utc::utc;
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
-    utc::utc,
 };
-use rollcall_client::http::encode_segment;
 use serde::Deserialize;
 use serde_json::Value;
 

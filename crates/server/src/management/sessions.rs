@@ -4,11 +4,11 @@ use super::{
     Api,
     arguments::{SessionArguments, SessionListArguments, SessionsCommand},
 };
-use crate::{
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use rollcall_client::http::encode_segment;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

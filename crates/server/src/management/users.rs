@@ -7,11 +7,11 @@ use super::{
         UserRoleArguments, UsersCommand,
     },
 };
-use crate::{
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use rollcall_client::http::encode_segment;
 use serde::Deserialize;
 use serde_json::json;
 use std::io;

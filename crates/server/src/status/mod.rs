@@ -4,10 +4,11 @@
 mod id_list;
 mod question;
 
-use crate::{cli::StatusArguments, failure::Failure, output};
+use crate::cli::StatusArguments;
 use id_list::Reading;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use question::{Answer, NoAnswer, Questioner, Together};
+use rollcall_terminal::{failure::Failure, output};
 use serde_json::json;
 use std::{
     io::{self, IsTerminal},

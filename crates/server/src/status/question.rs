@@ -1,8 +1,9 @@
 //! Questions over HTTP or HTTPS, asked again where the node says when: about one client, or about many at once where the
 //! server knows that call. Other products may not.
 
-use crate::{failure::Failure, web_client};
+use crate::web_client;
 use rollcall_client::http::encode_segment;
+use rollcall_terminal::failure::Failure;
 use serde::Deserialize;
 use serde_json::json;
 use std::{

@@ -1,7 +1,8 @@
 //! What is printed of an event.
 
 use super::event_source::Event;
-use crate::{output::printable, utc::utc};
+use crate::utc::utc;
+use rollcall_terminal::output::printable;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -4,9 +4,10 @@
 mod event_source;
 mod line;
 
-use crate::{cli::WatchArguments, failure::Failure, output, web_client};
+use crate::{cli::WatchArguments, web_client};
 use event_source::{Event, next_event};
 use rollcall_client::http::encode_segment;
+use rollcall_terminal::{failure::Failure, output};
 use serde::Deserialize;
 use std::{
     io::{self, BufReader},

@@ -1,0 +1,340 @@
+//! The options of `rollcall bench`.
+
+use clap::{Args, Subcommand, ValueEnum};
+use rollcall_terminal::account::AccountArguments;
+use serde::Serialize;
+use std::num::NonZeroU32;
+
+#[derive(Args, Debug)]
+pub struct BenchArguments {
+    #[command(subcommand)]
+    pub(crate) command: BenchCommand,
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+pub(crate) fn parse(line: &str) -> BenchCommand {
+    let matches = BenchArguments::augment_args(clap::Command::new("bench")).get_matches_from(line.split_whitespace());
+    clap::FromArgMatches::from_arg_matches(&matches).unwrap()
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum BenchCommand {
+    /// Query the status of random clients, at the maximum or a fixed rate.
+    Status(BenchStatusArguments),
+    /// Open MQTT connections and hold them.
+    Connect(BenchConnectArguments),
+    /// Send messages from publishers to subscribers, at the maximum or a fixed rate.
+    Publish(BenchPublishArguments),
+    /// Drop many connections at once and measure the time until all have reconnected.
+    ///
+    /// Connects the clients, resets their connections simultaneously, and reconnects them. A client retries after a
+    /// pause if the broker is busy or does not respond. Exits with 1 if not all reconnect before the timeout.
+    Storm(BenchStormArguments),
+    /// Create persistent sessions, queue messages while they are offline, or resume them.
+    ///
+    /// Run the steps in order, with the same ids. Clients use MQTT 3.1.1 at QoS 1. Exits with 1 if the step fails or
+    /// times out for any session.
+    Sessions(BenchSessionsArguments),
+}
+
+/// What happens to each session.
+#[derive(Clone, Copy, Debug, ValueEnum, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Step {
+    /// Each client subscribes to `bench/ID` and disconnects.
+    Subscribe,
+    /// Numbered messages are published to that topic.
+    Queue,
+    /// Each client reconnects, receives every message once and in order, and disconnects.
+    Resume,
+    /// Each client connects with a clean session and disconnects.
+    Delete,
+}
+
+/// Who sends to whom.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Shape {
+    /// Each publisher has its own subscriber.
+    Pairs,
+    /// One publisher, every client subscribes to its topic.
+    FanOut,
+    /// Every client publishes, and one subscriber receives all through a shared subscription.
+    FanIn,
+}
+
+impl Shape {
+    /// Its name on the command line.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Shape::Pairs => "pairs",
+            Shape::FanOut => "fan-out",
+            Shape::FanIn => "fan-in",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[value(rename_all = "UPPER")]
+pub(crate) enum Method {
+    /// GET
+    Get,
+    /// POST
+    Post,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct BenchStatusArguments {
+    /// URLs to query, distributed over the connections. Plain HTTP only.
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080")]
+    pub(crate) url: Vec<String>,
+    #[command(flatten)]
+    pub(crate) account: AccountArguments,
+    /// Send no Authorization header, even if the environment has credentials.
+    #[arg(long)]
+    pub(crate) no_auth: bool,
+    /// Number of connections, each with one query in flight.
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=20_000))]
+    pub(crate) connections: u32,
+    /// How long to measure, in seconds.
+    #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=86_400))]
+    pub(crate) duration_s: u32,
+    /// Warm-up time before the measurement, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(0..=600_000))]
+    pub(crate) warm_up_ms: u32,
+    /// Queries per second over all connections. Latency then counts from each query's scheduled time, so a stall shows
+    /// in every delayed query. By default a connection sends its next query as soon as it has a response.
+    #[arg(long, value_name = "N")]
+    pub(crate) rate: Option<NonZeroU32>,
+    #[command(flatten)]
+    pub(crate) ids: IdArguments,
+    /// Number of client ids; each query picks one at random.
+    #[arg(long = "ids", value_name = "N", default_value = "15000")]
+    pub(crate) count: NonZeroU32,
+    /// Random seed, to repeat the same queries.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub(crate) seed: u64,
+    /// Query this many consecutive ids per request, from a random start, with `POST /client-ids/status`.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    #[arg(conflicts_with_all = ["path_template", "method", "body_template"])]
+    pub(crate) batch: Option<u16>,
+    /// Request path: `{id}` is the URL-encoded id, `{id_base64}` its Base64 encoding.
+    #[arg(long, value_name = "PATH", default_value = "/client-id/{id}/status")]
+    pub(crate) path_template: String,
+    /// HTTP method.
+    #[arg(long, value_enum, value_name = "METHOD", default_value = "GET")]
+    pub(crate) method: Method,
+    /// Request body: `{id}` is the JSON-escaped id without quotes, `{id_base64}` its Base64 encoding.
+    #[arg(long, value_name = "BODY")]
+    pub(crate) body_template: Option<String>,
+    /// Timeout for one query, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
+    pub(crate) timeout_ms: u64,
+    #[command(flatten)]
+    pub(crate) measured: MeasuredArguments,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct BenchConnectArguments {
+    /// Broker addresses, used round-robin.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:1883")]
+    pub(crate) target: Vec<String>,
+    /// How many connections to open.
+    #[arg(long, value_name = "N", default_value = "1000")]
+    pub(crate) count: NonZeroU32,
+    /// Maximum connects in flight.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) inflight: u32,
+    /// Connect one at a time; the same as `--inflight 1`.
+    #[arg(long, conflicts_with_all = ["inflight", "rate"])]
+    pub(crate) serial: bool,
+    /// Connects per second; latency then counts from each connect's scheduled time.
+    #[arg(long, value_name = "N")]
+    pub(crate) rate: Option<NonZeroU32>,
+    /// How long to hold the connections after the last CONNACK, in seconds.
+    #[arg(long, value_name = "S", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=86_400))]
+    pub(crate) hold_s: u32,
+    #[command(flatten)]
+    pub(crate) ids: IdArguments,
+    #[command(flatten)]
+    pub(crate) device: DeviceArguments,
+    #[command(flatten)]
+    pub(crate) measured: MeasuredArguments,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct BenchPublishArguments {
+    /// Broker that the publishers connect to.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:1883")]
+    pub(crate) target: String,
+    /// Broker that the subscribers connect to, if different from the publishers'.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) subscribe_target: Option<String>,
+    /// Topology of publishers and subscribers.
+    #[arg(long, value_enum, value_name = "SHAPE", default_value = "pairs")]
+    pub(crate) shape: Shape,
+    /// Number of pairs, of subscribers (fan-out), or of publishers (fan-in).
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub(crate) clients: u32,
+    /// QoS of publishes and subscriptions.
+    #[arg(long, value_name = "QOS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
+    pub(crate) qos: u8,
+    /// Give publishers and subscribers persistent sessions, which are deleted afterwards.
+    #[arg(long)]
+    pub(crate) persistent: bool,
+    /// Bytes of each payload, at least 12.
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
+    pub(crate) payload_bytes: u32,
+    /// Maximum messages in flight per publisher, unless `--rate` is set.
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=60_000))]
+    pub(crate) window: u32,
+    /// Messages per second over all publishers; latency then counts from each message's scheduled time.
+    #[arg(long, value_name = "N")]
+    pub(crate) rate: Option<NonZeroU32>,
+    /// How long to measure, in seconds.
+    #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=86_400))]
+    pub(crate) duration_s: u32,
+    /// Warm-up time before the measurement, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(0..=600_000))]
+    pub(crate) warm_up_ms: u32,
+    /// Prefix of every topic and client id; a number follows.
+    #[arg(long, value_name = "TEXT", default_value = "bench")]
+    pub(crate) topic_prefix: String,
+    /// MQTT user name.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) username: Option<String>,
+    /// MQTT password.
+    #[arg(long, value_name = "PASSWORD", env = "ROLLCALL_PASSWORD", hide_env_values = true)]
+    pub(crate) password: Option<String>,
+    #[command(flatten)]
+    pub(crate) measured: MeasuredArguments,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct BenchStormArguments {
+    /// Broker addresses, used round-robin.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:1883")]
+    pub(crate) target: Vec<String>,
+    /// Number of clients.
+    #[arg(long, value_name = "N", default_value = "3000")]
+    pub(crate) count: NonZeroU32,
+    /// Percentage of clients to drop; the others should be unaffected.
+    #[arg(long, value_name = "PERCENT", default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
+    pub(crate) share: u8,
+    /// Maximum connects in flight.
+    #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) inflight: u32,
+    /// Maximum retry delay, in milliseconds. Each delay is random, between 20 % and 100 % of this.
+    #[arg(long, value_name = "MS", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=600_000))]
+    pub(crate) pause_ms: u32,
+    /// Timeout in seconds, both for the initial connects and for the recovery after the drop.
+    #[arg(long, value_name = "S", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=3_600))]
+    pub(crate) within_s: u32,
+    /// Do not reconnect; measure the time until `--status-url` reports every dropped client offline.
+    #[arg(long, requires = "status_url")]
+    pub(crate) stay_away: bool,
+    /// URLs for status queries during the storm, distributed over the connections. The clients are queried in turn,
+    /// with their own user. Plain HTTP only.
+    #[arg(long, value_name = "URL")]
+    pub(crate) status_url: Vec<String>,
+    /// Status queries per second, starting two seconds before the drop.
+    #[arg(long, value_name = "N", default_value = "1000", requires = "status_url")]
+    pub(crate) status_rate: NonZeroU32,
+    /// Number of connections for status queries.
+    #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[arg(requires = "status_url")]
+    pub(crate) status_connections: u32,
+    /// Request path: `{id}` is the URL-encoded id.
+    #[arg(long, value_name = "PATH", default_value = "/client-id/{id}/status", requires = "status_url")]
+    pub(crate) path_template: String,
+    #[command(flatten)]
+    pub(crate) ids: IdArguments,
+    #[command(flatten)]
+    pub(crate) device: DeviceArguments,
+    #[command(flatten)]
+    pub(crate) measured: MeasuredArguments,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct BenchSessionsArguments {
+    /// The step to run for each session.
+    #[arg(value_enum)]
+    pub(crate) step: Step,
+    /// Broker addresses; connections are distributed over them, and fail over to the next.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:1883")]
+    pub(crate) target: Vec<String>,
+    /// Number of sessions.
+    #[arg(long, value_name = "N", default_value = "1000")]
+    pub(crate) count: NonZeroU32,
+    /// Maximum sessions in progress at once.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=2_000))]
+    pub(crate) inflight: u32,
+    /// Messages for each session.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) messages: u16,
+    /// Bytes of each payload, at least 2.
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(2..=65_536))]
+    pub(crate) payload_bytes: u32,
+    /// Timeout for one session's step, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
+    pub(crate) timeout_ms: u64,
+    /// MQTT user name.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) username: Option<String>,
+    /// MQTT password.
+    #[arg(long, value_name = "PASSWORD", env = "ROLLCALL_PASSWORD", hide_env_values = true)]
+    pub(crate) password: Option<String>,
+    #[command(flatten)]
+    pub(crate) ids: IdArguments,
+    #[command(flatten)]
+    pub(crate) measured: MeasuredArguments,
+}
+
+/// The clients that only connect and stay.
+#[derive(Args, Debug)]
+pub(crate) struct DeviceArguments {
+    /// MQTT protocol level; 4 is 3.1.1.
+    #[arg(long, value_name = "VERSION", default_value_t = 4, value_parser = clap::value_parser!(u8).range(4..=5))]
+    pub(crate) mqtt_version: u8,
+    /// Use persistent sessions. They remain until they expire: with MQTT 5, after two minutes.
+    #[arg(long)]
+    pub(crate) persistent: bool,
+    /// Keep-alive in seconds; clients send pings to stay connected. 0 disables it.
+    #[arg(long, value_name = "S", default_value_t = 60)]
+    pub(crate) keep_alive: u16,
+    /// MQTT user name.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) username: Option<String>,
+    /// MQTT password.
+    #[arg(long, value_name = "PASSWORD", env = "ROLLCALL_PASSWORD", hide_env_values = true)]
+    pub(crate) password: Option<String>,
+    /// Timeout for the TCP connection and the CONNACK together, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
+    pub(crate) timeout_ms: u64,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct IdArguments {
+    /// Prefix of every client id; a number follows.
+    #[arg(long, value_name = "TEXT", default_value = "VIN")]
+    pub(crate) id_prefix: String,
+    /// Width of the number, padded with zeros; 0 disables padding.
+    #[arg(long, value_name = "N", default_value_t = 7, value_parser = clap::value_parser!(u8).range(0..=20))]
+    pub(crate) id_digits: u8,
+    /// The first number.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub(crate) id_start: u64,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct MeasuredArguments {
+    /// Process ids of local servers whose CPU time and memory are also reported.
+    #[arg(long, value_name = "PID", num_args = 1.., value_delimiter = ',')]
+    pub(crate) server_pid: Vec<u32>,
+    /// Load generator threads; one thread uses at most one core.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub(crate) threads: u16,
+    /// Print JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}

@@ -1,0 +1,71 @@
+//! Devices that connect and stay: which ids, over which brokers, as whom.
+
+use super::{arguments::DeviceArguments, ids::IdSpace, source_address::source_of, target::resolve};
+use rollcall_client::mqtt::{Connect, ConnectError, MqttConnection, Version};
+use rollcall_terminal::{failure::Failure, open_files};
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+
+/// Files the process needs beside its connections.
+const OTHER_FILES: u64 = 64;
+
+/// All devices of a measurement, known by their numbers from 0 on.
+pub(crate) struct Devices {
+    targets: Vec<SocketAddr>,
+    ids: IdSpace,
+    version: Version,
+    persistent: bool,
+    keep_alive_s: u16,
+    username: Option<String>,
+    password: Option<String>,
+    timeout: Duration,
+}
+
+impl Devices {
+    /// Resolves the brokers, and makes room for the connections and `more` of another kind.
+    pub(crate) async fn new(
+        targets: &[String],
+        arguments: &DeviceArguments,
+        ids: IdSpace,
+        more: u64,
+    ) -> Result<Devices, Failure> {
+        let connections = ids.count() + more;
+        if let Some(limit) = open_files::raise_limit().filter(|limit| *limit < connections + OTHER_FILES) {
+            return Err(Failure::new(format!(
+                "{connections} connections are more than the {limit} open files allowed (ulimit -n)"
+            )));
+        }
+        let mut resolved = Vec::with_capacity(targets.len());
+        for target in targets {
+            resolved.push(resolve(target).await?);
+        }
+        Ok(Devices {
+            targets: resolved,
+            ids,
+            version: if arguments.mqtt_version == 5 { Version::V5 } else { Version::V311 },
+            persistent: arguments.persistent,
+            keep_alive_s: arguments.keep_alive,
+            username: arguments.username.clone(),
+            password: arguments.password.clone(),
+            timeout: Duration::from_millis(arguments.timeout_ms),
+        })
+    }
+
+    pub(crate) fn ids(&self) -> &IdSpace {
+        &self.ids
+    }
+
+    /// Connects one of them, always over the same broker and from the same address.
+    pub(crate) async fn connect(&self, number: u64) -> Result<MqttConnection, ConnectError> {
+        let target = self.targets[number as usize % self.targets.len()];
+        let client_id = self.ids.id(number);
+        let connect = Connect::new(self.version, &client_id)
+            .keep_alive(self.keep_alive_s)
+            .account(self.username.as_deref(), self.password.as_deref());
+        let connect = if self.persistent { connect.lasting(false) } else { connect };
+        let deadline = Instant::now() + self.timeout;
+        MqttConnection::open(target, source_of(number, target.ip()), &connect, deadline.into()).await
+    }
+}

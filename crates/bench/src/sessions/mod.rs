@@ -1,0 +1,118 @@
+//! `rollcall bench sessions`: one step in the life of many persistent sessions. Nothing is connected between two steps, so
+//! that the broker can be looked at, killed or restarted there.
+
+mod steps;
+
+use super::{
+    arguments::{BenchSessionsArguments, Step},
+    ids::IdSpace,
+    latency::{Latencies, LatencySummary, round},
+    progress, report, runtime,
+    target::resolve,
+};
+use crate::process_usage::Usage;
+use indicatif::ProgressBar;
+use rollcall_terminal::{failure::Failure, open_files};
+use serde::Serialize;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use steps::Sessions;
+use tokio::{task::JoinSet, time::timeout};
+
+#[derive(Debug, Serialize)]
+struct Report {
+    bench: &'static str,
+    step: Step,
+    sessions: u32,
+    /// Acknowledged by the broker, or received from it.
+    messages: u64,
+    duration_s: f64,
+    /// Of one session's step, refused connects included.
+    latency: LatencySummary,
+    server_cpu_us_per_session: Option<f64>,
+    server_rss_growth_bytes_per_session: Option<f64>,
+}
+
+pub(crate) fn run(arguments: &BenchSessionsArguments) -> Result<(), Failure> {
+    open_files::raise_limit();
+    let report = runtime::run(arguments.measured.threads, measure(arguments))?;
+    report::show(&report, arguments.measured.json, Report::text)
+}
+
+async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> {
+    let (count, step, pids) = (arguments.count.get(), arguments.step, &arguments.measured.server_pid);
+    let mut targets = Vec::new();
+    for target in &arguments.target {
+        targets.push(resolve(target).await?);
+    }
+    let sessions = Arc::new(Sessions {
+        targets,
+        ids: IdSpace::new(&arguments.ids, count.into()),
+        messages: arguments.messages,
+        payload_bytes: arguments.payload_bytes as usize,
+        username: arguments.username.clone(),
+        password: arguments.password.clone(),
+        within: Duration::from_millis(arguments.timeout_ms),
+    });
+    let (begin, before) = (Instant::now(), Usage::of(pids)?);
+    let bar = progress::bar(count.into(), "sessions");
+    let mut workers = JoinSet::new();
+    for first in 0..arguments.inflight.min(count) {
+        let numbers = (first..count).step_by(arguments.inflight as usize).map(u64::from);
+        workers.spawn(work(Arc::clone(&sessions), step, numbers, bar.clone()));
+    }
+    let mut latencies = Latencies::new()?;
+    while let Some(ended) = workers.join_next().await {
+        latencies.add(&ended.map_err(|error| Failure::new(format!("a connection's task failed: {error}")))??);
+    }
+    bar.finish_and_clear();
+    let used = Usage::of(pids)? - before;
+    let each = |amount: f64| (!pids.is_empty()).then(|| round(amount / f64::from(count)));
+    Ok(Report {
+        bench: "sessions",
+        step,
+        sessions: count,
+        messages: match step {
+            Step::Queue | Step::Resume => u64::from(count) * u64::from(arguments.messages),
+            Step::Subscribe | Step::Delete => 0,
+        },
+        duration_s: round(begin.elapsed().as_secs_f64()),
+        latency: latencies.summary(),
+        server_cpu_us_per_session: each(used.cpu_us as f64),
+        server_rss_growth_bytes_per_session: each(used.rss_bytes as f64),
+    })
+}
+
+/// The step for these sessions, one after the other.
+async fn work(
+    sessions: Arc<Sessions>,
+    step: Step,
+    numbers: impl Iterator<Item = u64>,
+    bar: ProgressBar,
+) -> Result<Latencies, Failure> {
+    let (mut latencies, mut publisher) = (Latencies::new()?, None);
+    for number in numbers {
+        let begin = Instant::now();
+        let done = timeout(sessions.within, sessions.take_step(step, number, &mut publisher)).await;
+        let failed = |why: String| Failure::new(format!("session {}: {why}", sessions.ids.id(number)));
+        done.map_err(|_| failed(format!("not done within {:?}", sessions.within)))?
+            .map_err(|error| failed(error.to_string()))?;
+        latencies.record(begin.elapsed());
+        bar.inc(1);
+    }
+    Ok(latencies)
+}
+
+impl Report {
+    fn text(&self) -> String {
+        let Report { sessions, messages, duration_s, latency, .. } = self;
+        let mut text =
+            format!("{sessions} sessions and {messages} messages in {duration_s:.2} s\nsession  {}\n", latency.line());
+        if let Some((cpu_us, bytes)) = self.server_cpu_us_per_session.zip(self.server_rss_growth_bytes_per_session) {
+            text.push_str(&format!("servers  {cpu_us:.2} us of processor time and {bytes:.0} bytes a session\n"));
+        }
+        text
+    }
+}

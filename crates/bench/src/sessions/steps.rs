@@ -1,0 +1,120 @@
+//! Each step for one session, in MQTT 3.1.1 at QoS 1. The caller bounds its time.
+
+use crate::{arguments::Step, ids::IdSpace, source_address::source_of};
+use rollcall_client::mqtt::{
+    self, Connect, DISCONNECT, MqttConnection, Version,
+    frames::{self, Frames},
+    kind::{PUBACK, PUBLISH, SUBACK},
+};
+use std::{io, net::SocketAddr, time::Duration};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::{Instant, sleep_until},
+};
+
+/// Pause before a client that a broker could not serve tries the next.
+const CONNECT_AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// Unacknowledged messages of one publisher.
+const WINDOW: u16 = 100;
+
+/// All sessions of a measurement, known by their numbers from 0 on.
+pub(super) struct Sessions {
+    pub(super) targets: Vec<SocketAddr>,
+    pub(super) ids: IdSpace,
+    pub(super) messages: u16,
+    pub(super) payload_bytes: usize,
+    pub(super) username: Option<String>,
+    pub(super) password: Option<String>,
+    /// For one step of one session.
+    pub(super) within: Duration,
+}
+
+impl Sessions {
+    /// `publisher` is kept from one session to the next.
+    pub(super) async fn take_step(&self, step: Step, number: u64, publisher: &mut Option<TcpStream>) -> io::Result<()> {
+        let id = self.ids.id(number);
+        let topic = format!("bench/{id}");
+        match step {
+            Step::Subscribe => subscribe(self.open(&id, false, number).await?, &topic).await,
+            Step::Queue => {
+                let stream = match publisher {
+                    Some(stream) => stream,
+                    None => publisher.insert(self.open(&format!("{id}-p"), true, number).await?),
+                };
+                self.queue(stream, &topic).await
+            }
+            Step::Resume => self.receive(self.open(&id, false, number).await?).await,
+            Step::Delete => leave(self.open(&id, true, number).await?).await,
+        }
+    }
+
+    async fn open(&self, id: &str, clean: bool, number: u64) -> io::Result<TcpStream> {
+        let connect = Connect { clean, ..Connect::new(Version::V311, id) }
+            .account(self.username.as_deref(), self.password.as_deref());
+        let (deadline, mut turn) = (Instant::now() + self.within, number as usize);
+        loop {
+            let target = self.targets[turn % self.targets.len()];
+            let opened = MqttConnection::open(target, source_of(number, target.ip()), &connect, deadline).await;
+            let again = Instant::now() + CONNECT_AGAIN_AFTER;
+            match opened {
+                Ok(connection) => return Ok(connection.into_stream()),
+                Err(error) if error.may_pass() && again < deadline => sleep_until(again).await,
+                Err(error) => return Err(io::Error::other(format!("cannot connect to {target}: {error}"))),
+            }
+            turn += 1;
+        }
+    }
+
+    async fn queue(&self, stream: &mut TcpStream, topic: &str) -> io::Result<()> {
+        let (mut frames, mut bytes, mut payload) = (Frames::default(), Vec::new(), vec![0; self.payload_bytes]);
+        let (mut sent, mut acknowledged) = (0_u16, 0_u16);
+        while acknowledged < self.messages {
+            while sent < self.messages.min(acknowledged.saturating_add(WINDOW)) {
+                payload[..2].copy_from_slice(&sent.to_be_bytes());
+                sent += 1;
+                frames::publish(&mut bytes, topic, 1, sent, &payload);
+            }
+            stream.write_all(&std::mem::take(&mut bytes)).await?;
+            frames.fill(stream).await?;
+            while let Some(packet) = frames.next_frame()? {
+                acknowledged = acknowledged.saturating_add((packet.kind == PUBACK).into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn receive(&self, mut stream: TcpStream) -> io::Result<()> {
+        let (mut frames, mut answers, mut due) = (Frames::default(), Vec::new(), 0_u16);
+        while due < self.messages {
+            frames.fill(&mut stream).await?;
+            while let Some(packet) = frames.next_frame()?.filter(|_| due < self.messages) {
+                let Some((_, id, payload)) = packet.message().filter(|_| packet.kind == PUBLISH) else { continue };
+                if !payload.starts_with(&due.to_be_bytes()) {
+                    return Err(io::Error::other(format!("another message came in place of number {due}")));
+                }
+                frames::acknowledge(&mut answers, PUBACK, id);
+                due += 1;
+            }
+            stream.write_all(&std::mem::take(&mut answers)).await?;
+        }
+        leave(stream).await
+    }
+}
+
+async fn subscribe(mut stream: TcpStream, topic: &str) -> io::Result<()> {
+    stream.write_all(&mqtt::subscribe(Version::V311, 1, &[(topic, 1)])).await?;
+    let mut answer = [0; 5];
+    stream.read_exact(&mut answer).await?;
+    match answer {
+        [first, 3, 0, 1, 1] if first >> 4 == SUBACK => leave(stream).await,
+        [first, ..] if first >> 4 == PUBLISH => Err(io::Error::other("it has messages already; delete it first")),
+        _ => Err(io::Error::other(format!("{topic} is not granted at QoS 1: {answer:?}"))),
+    }
+}
+
+/// Waits for the close: only then is the client away.
+async fn leave(mut stream: TcpStream) -> io::Result<()> {
+    stream.write_all(&DISCONNECT).await?;
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
+}

@@ -1,0 +1,197 @@
+//! `rollcall bench storm`: many connections are reset in one moment, and their clients come back as devices do, all at once
+//! and with patience. Whoever is asked about them meanwhile is measured as well.
+
+mod clients;
+mod questions;
+mod report;
+
+use super::{arguments::BenchStormArguments, devices::Devices, ids::IdSpace, latency::round, progress, runtime};
+use crate::{process_usage::Usage, report::counts};
+use clients::{Clients, Fate, Phase};
+use indicatif::ProgressBar;
+use questions::Questions;
+use report::{Asked, Moments, Report, Returned};
+use rollcall_terminal::failure::Failure;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{MissedTickBehavior, interval, sleep, sleep_until, timeout},
+};
+
+/// How long questions are asked before the drop.
+const BEFORE: Duration = Duration::from_secs(2);
+/// How long they go on when all are back.
+const AFTER: Duration = Duration::from_secs(1);
+/// How long the clients may take to leave at the end.
+const LEAVE_WITHIN: Duration = Duration::from_secs(5);
+
+pub(crate) fn run(arguments: &BenchStormArguments) -> Result<(), Failure> {
+    let report = runtime::run(arguments.measured.threads, measure(arguments))?;
+    super::report::show(&report, arguments.measured.json, Report::text)?;
+    let within = arguments.within_s;
+    match (&report.returned, &report.status) {
+        (Some(Returned { all_back_s: None, back, .. }), _) => {
+            Err(Failure::new(format!("{back} of {} are back within {within} s", report.dropped)))
+        }
+        (None, Some(Asked { all_false_s: None, .. })) => {
+            Err(Failure::new(format!("not all {} are told as offline within {within} s", report.dropped)))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Runs the whole measurement.
+async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
+    let count = u64::from(arguments.count.get());
+    let dropped = (count * u64::from(arguments.share)).div_ceil(100);
+    let within = Duration::from_secs(arguments.within_s.into());
+    let asks = !arguments.status_url.is_empty();
+    let ids = IdSpace::new(&arguments.ids, count);
+    let asking = if asks { u64::from(arguments.status_connections) * 2 } else { 0 };
+    let devices = Devices::new(&arguments.target, &arguments.device, ids, asking).await?;
+    let pause_max = Duration::from_millis(arguments.pause_ms.into());
+    let clients = Arc::new(Clients::new(devices, arguments.inflight, pause_max)?);
+
+    let (phase_sender, phase) = watch::channel(Phase::Arrive);
+    let mut tasks = JoinSet::new();
+    for number in 0..count {
+        let fate = match (number < dropped, arguments.stay_away) {
+            (false, _) => Fate::Stays,
+            (true, false) => Fate::Returns,
+            (true, true) => Fate::StaysAway,
+        };
+        let (clients, phase) = (Arc::clone(&clients), phase.clone());
+        tasks.spawn(async move { clients.live(number, fate, phase).await });
+    }
+    let arrived = || clients.tally().arrival.settled();
+    until(count, within, &progress::bar(count, "connected"), arrived, || clients.moved.notified()).await;
+    all_there(&clients, count)?;
+
+    let questions = match asks {
+        true => Some(Questions::start(arguments, if arguments.stay_away { dropped } else { count }).await?),
+        false => None,
+    };
+    if asks {
+        sleep(BEFORE).await;
+    }
+    let pids = &arguments.measured.server_pid;
+    let servers_before = Usage::of(pids)?;
+    let dropped_at = Instant::now();
+    // Everybody holds a receiver until the end.
+    let _ = phase_sender.send(Phase::Dropped(dropped_at));
+    let offline = match &questions {
+        Some(questions) if arguments.stay_away => {
+            let bar = progress::bar(dropped, "offline");
+            until(dropped, within, &bar, || questions.offline(), || questions.moved()).await
+        }
+        _ => {
+            let bar = progress::bar(dropped, "back");
+            until(dropped, within, &bar, || clients.tally().back.settled(), || clients.moved.notified()).await;
+            None
+        }
+    };
+    let servers = Usage::of(pids)? - servers_before;
+    let back = {
+        let tally = clients.tally();
+        tally.last_back.filter(|_| tally.back.connected == dropped)
+    };
+    let status = match questions {
+        Some(questions) => {
+            if !arguments.stay_away {
+                sleep(AFTER).await;
+            }
+            let asked = (arguments.status_url.clone(), arguments.status_rate.get(), arguments.status_connections);
+            let moments = Moments { dropped: dropped_at, back, offline, stay_away: arguments.stay_away };
+            Some(Asked::new(asked, &questions.finish().await?, moments)?)
+        }
+        None => None,
+    };
+    let lost = clients.tally().lost;
+    let _ = phase_sender.send(Phase::Over);
+    end(tasks).await?;
+
+    let tally = clients.tally();
+    let per_return =
+        |us: u64| if tally.back.connected == 0 { 0.0 } else { round(us as f64 / tally.back.connected as f64) };
+    let returned = Returned {
+        back: tally.back.connected,
+        all_back_s: back.map(|back| round((back - dropped_at).as_secs_f64())),
+        back_after: tally.back_after.summary(),
+        connack: tally.back.connack.summary(),
+        refused_tries: tally.back.refused.values().sum(),
+        refused: tally.back.refused.clone(),
+        given_up: tally.back.given_up,
+        server_cpu_us_per_return: (!pids.is_empty()).then(|| per_return(servers.cpu_us)),
+    };
+    Ok(Report {
+        bench: "storm",
+        targets: arguments.target.clone(),
+        threads: arguments.measured.threads,
+        mqtt_version: arguments.device.mqtt_version,
+        count,
+        dropped,
+        inflight: arguments.inflight,
+        pause_ms: arguments.pause_ms,
+        refused_before: tally.arrival.refused.clone(),
+        lost,
+        returned: (!arguments.stay_away).then_some(returned),
+        status,
+    })
+}
+
+/// Waits until a count has come to its goal, and gives the moment; nothing where that takes too long.
+async fn until<Moved: Future<Output = ()>>(
+    goal: u64,
+    within: Duration,
+    bar: &ProgressBar,
+    count: impl Fn() -> u64,
+    moved: impl Fn() -> Moved,
+) -> Option<Instant> {
+    let end = Instant::now() + within;
+    let mut ticks = interval(progress::EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let reached = loop {
+        if count() >= goal {
+            break Some(Instant::now());
+        }
+        tokio::select! {
+            () = moved() => {}
+            () = sleep_until(end.into()) => break None,
+            _ = ticks.tick(), if !bar.is_hidden() => bar.set_position(count()),
+        }
+    };
+    bar.finish_and_clear();
+    reached
+}
+
+/// A storm of fewer clients than were asked for would be measured as if it were one of all.
+fn all_there(clients: &Clients, count: u64) -> Result<(), Failure> {
+    let tally = clients.tally();
+    match tally.arrival.connected {
+        connected if connected == count => Ok(()),
+        connected => {
+            let refused = counts(&tally.arrival.refused);
+            Err(Failure::new(format!("only {connected} of {count} clients connected before the drop: {refused}")))
+        }
+    }
+}
+
+/// Waits until the clients have left. Those that still try to come back are not waited for.
+async fn end(mut tasks: JoinSet<()>) -> Result<(), Failure> {
+    let left = timeout(LEAVE_WITHIN, async {
+        while let Some(ended) = tasks.join_next().await {
+            ended.map_err(|error| Failure::new(format!("a client's task failed: {error}")))?;
+        }
+        Ok(())
+    });
+    let left = left.await.unwrap_or(Ok(()));
+    tasks.shutdown().await;
+    left
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,212 @@
+//! What is reported of a storm.
+
+use super::questions::{Outcome, Question};
+use crate::{
+    latency::{Latencies, LatencySummary, round},
+    report::counts,
+};
+use rollcall_terminal::failure::Failure;
+use serde::Serialize;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+/// Latencies after the drop are also reported for the worst stretch of this length.
+const STRETCH: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    pub(super) bench: &'static str,
+    pub(super) targets: Vec<String>,
+    pub(super) threads: u16,
+    pub(super) mqtt_version: u8,
+    pub(super) count: u64,
+    pub(super) dropped: u64,
+    pub(super) inflight: u32,
+    pub(super) pause_ms: u32,
+    /// Tries that failed before the drop.
+    pub(super) refused_before: BTreeMap<String, u64>,
+    /// Connections that the other side ended although nobody asked for it.
+    pub(super) lost: u64,
+    /// Nothing where the clients stay away.
+    pub(super) returned: Option<Returned>,
+    /// Nothing where nobody asks.
+    pub(super) status: Option<Asked>,
+}
+
+/// How the clients came back.
+#[derive(Debug, Serialize)]
+pub(super) struct Returned {
+    pub(super) back: u64,
+    /// From the drop to the last CONNACK; nothing where not all are back.
+    pub(super) all_back_s: Option<f64>,
+    /// From the drop to each client's CONNACK.
+    pub(super) back_after: LatencySummary,
+    /// Of the tries that succeeded, from the TCP connection's beginning to the CONNACK.
+    pub(super) connack: LatencySummary,
+    pub(super) refused_tries: u64,
+    /// By CONNACK code, or by what came instead of one.
+    pub(super) refused: BTreeMap<String, u64>,
+    /// Clients that were refused permanently.
+    pub(super) given_up: u64,
+    pub(super) server_cpu_us_per_return: Option<f64>,
+}
+
+/// What the status URL said meanwhile.
+#[derive(Debug, Serialize)]
+pub(super) struct Asked {
+    pub(super) urls: Vec<String>,
+    pub(super) rate_per_s: u32,
+    pub(super) connections: u32,
+    /// Latencies count from the moment each question was due.
+    pub(super) before: LatencySummary,
+    pub(super) after: LatencySummary,
+    /// p99 of the worst half-second after the drop.
+    pub(super) worst_half_second_p99_us: f64,
+    /// Other answers than 200, and questions without an answer.
+    pub(super) errors: BTreeMap<String, u64>,
+    /// `false` to questions that were due after all clients were back: wrong answers, unless connections were lost.
+    pub(super) false_when_back: Option<u64>,
+    /// Where the clients stay away: when the last `true` came, from the drop on.
+    pub(super) last_true_s: Option<f64>,
+    /// And when each of them had been asked about and was offline; nothing where that did not come.
+    pub(super) all_false_s: Option<f64>,
+}
+
+/// The moments that questions are judged by.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Moments {
+    pub(super) dropped: Instant,
+    /// When all were back.
+    pub(super) back: Option<Instant>,
+    /// When all were offline.
+    pub(super) offline: Option<Instant>,
+    pub(super) stay_away: bool,
+}
+
+impl Asked {
+    /// `questions` stand in the order in which they were due.
+    pub(super) fn new(
+        (urls, rate_per_s, connections): (Vec<String>, u32, u32),
+        questions: &[Question],
+        moments: Moments,
+    ) -> Result<Asked, Failure> {
+        let split = questions.partition_point(|question| question.due < moments.dropped);
+        let (before, after) = questions.split_at(split);
+        let mut worst_half_second_p99_us = 0.0_f64;
+        let stretch = |question: &Question| (question.due - moments.dropped).as_nanos() / STRETCH.as_nanos();
+        for questions in after.chunk_by(|one, next| stretch(one) == stretch(next)) {
+            worst_half_second_p99_us = worst_half_second_p99_us.max(summary(questions)?.p99_us);
+        }
+        let mut errors = BTreeMap::new();
+        for question in questions {
+            let name = match question.outcome {
+                Outcome::Online(_) => continue,
+                Outcome::Refused(status) => status.to_string(),
+                Outcome::Failed(name) => name.to_owned(),
+            };
+            *errors.entry(name).or_default() += 1;
+        }
+        let since = |moment: Instant| round(moment.saturating_duration_since(moments.dropped).as_secs_f64());
+        let said = |question: &&Question, online| question.outcome == Outcome::Online(online);
+        let last_true = after.iter().filter(|q| said(q, true)).map(|question| question.due + question.latency).max();
+        let when_back = moments.back.map(|back| after.iter().filter(|q| q.due > back && said(q, false)).count() as u64);
+        Ok(Asked {
+            urls,
+            rate_per_s,
+            connections,
+            before: summary(before)?,
+            after: summary(after)?,
+            worst_half_second_p99_us,
+            errors,
+            false_when_back: when_back,
+            last_true_s: moments.stay_away.then(|| last_true.map_or(0.0, since)),
+            all_false_s: moments.offline.map(since),
+        })
+    }
+}
+
+fn summary(questions: &[Question]) -> Result<LatencySummary, Failure> {
+    let mut latencies = Latencies::new()?;
+    questions.iter().for_each(|question| latencies.record(question.latency));
+    Ok(latencies.summary())
+}
+
+impl Report {
+    pub(super) fn text(&self) -> String {
+        let mut text = String::new();
+        if let Some(returned) = &self.returned {
+            let dropped = self.dropped;
+            text.push_str(&match returned.all_back_s {
+                Some(after) => format!("all {dropped} back {after:.3} s after the drop\n"),
+                None => format!("{} of {dropped} are back\n", returned.back),
+            });
+            text.push_str(&format!("back     {}\n", returned.back_after.line()));
+            text.push_str(&format!("CONNACK  {}\n", returned.connack.line()));
+            if returned.refused_tries > 0 {
+                text.push_str(&format!("refused  {}\n", counts(&returned.refused)));
+            }
+            if let Some(cpu_us) = returned.server_cpu_us_per_return {
+                text.push_str(&format!("servers  {cpu_us:.2} us of processor time a return\n"));
+            }
+        }
+        if let Some(asked) = &self.status {
+            if let Some(last_true) = asked.last_true_s {
+                text.push_str(&match asked.all_false_s {
+                    Some(all) => format!(
+                        "all {} offline: the last `true` came {last_true:.3} s after the drop, and each had been asked about \
+                         after {all:.3} s\n",
+                        self.dropped
+                    ),
+                    None => format!("not all offline: the last `true` came {last_true:.3} s after the drop\n"),
+                });
+            }
+            text.push_str(&format!("before   {}\n", asked.before.line()));
+            text.push_str(&format!("after    {}\n", asked.after.line()));
+            text.push_str(&format!(
+                "worst    p99 {:.3} ms in half a second\n",
+                asked.worst_half_second_p99_us / 1_000.0
+            ));
+            if !asked.errors.is_empty() {
+                text.push_str(&format!("errors   {}\n", counts(&asked.errors)));
+            }
+            if let Some(wrong @ 1..) = asked.false_when_back {
+                text.push_str(&format!("wrong    {wrong} answers were `false` when all were back\n"));
+            }
+        }
+        if self.lost > 0 {
+            text.push_str(&format!("lost     {} connections that nobody dropped\n", self.lost));
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn questions_are_judged_by_when_they_were_due() {
+        let begin = Instant::now();
+        let at = |ms: u64| begin + Duration::from_millis(ms);
+        let question = |due: u64, latency_ms: u64, outcome| Question {
+            due: at(due),
+            latency: Duration::from_millis(latency_ms),
+            outcome,
+        };
+        let questions = [
+            question(0, 1, Outcome::Online(true)),
+            question(1_000, 40, Outcome::Online(true)),
+            question(1_200, 2, Outcome::Online(false)),
+            question(1_600, 300, Outcome::Refused(503)),
+            question(1_900, 5, Outcome::Online(false)),
+        ];
+        let moments = Moments { dropped: at(1_000), back: Some(at(1_500)), offline: Some(at(1_905)), stay_away: true };
+        let asked = Asked::new((Vec::new(), 10, 1), &questions, moments).unwrap();
+        assert_eq!((asked.before.count, asked.after.count), (1, 4));
+        assert!((299e3..301e3).contains(&asked.worst_half_second_p99_us), "{asked:?}");
+        assert_eq!((asked.last_true_s, asked.all_false_s), (Some(0.04), Some(0.905)));
+        assert_eq!((asked.errors["503"], asked.false_when_back), (1, Some(1)));
+    }
+}

@@ -1,0 +1,33 @@
+//! The account that a verb asks with.
+
+use crate::failure::Failure;
+use clap::Args;
+use rollcall_client::http::basic;
+use rollcall_text_files::read_secret_file;
+use std::path::PathBuf;
+
+#[derive(Args, Debug)]
+pub struct AccountArguments {
+    /// User name for Basic authentication.
+    #[arg(long, value_name = "NAME", env = "ROLLCALL_USER")]
+    pub user: Option<String>,
+    /// Password. Prefer the environment variable: other users can read a command line.
+    #[arg(long, value_name = "PASSWORD", env = "ROLLCALL_PASSWORD", hide_env_values = true)]
+    pub password: Option<String>,
+    /// File that contains the password, used if no password is given.
+    #[arg(long, value_name = "FILE", env = "ROLLCALL_PASSWORD_FILE")]
+    pub password_file: Option<PathBuf>,
+}
+
+impl AccountArguments {
+    /// The value of the header `Authorization`; none without a user.
+    pub fn authorization(&self) -> Result<Option<String>, Failure> {
+        let Some(user) = &self.user else { return Ok(None) };
+        if let (None, Some(file)) = (&self.password, &self.password_file) {
+            let password = read_secret_file(file)
+                .map_err(|reason| format!("cannot read --password-file {}: {reason}", file.display()))?;
+            return Ok(Some(basic(user, &password)));
+        }
+        Ok(Some(basic(user, self.password.as_deref().unwrap_or_default())))
+    }
+}
