@@ -122,7 +122,7 @@ where
 }
 
 /// Hands over what a peer sends to a client of this node. A message has a number, by which it is known when it comes again;
-/// nodes of earlier versions give none.
+/// a QoS 0 message has none.
 pub async fn answer_point_to_point(broker: &Broker, request: &[u8]) -> Result<Bytes, String> {
     let (to_client, number): (ToClient, Option<u64>) = payload::decode_with_tail(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&to_client.client_id).map_err(|e| e.to_string())?;

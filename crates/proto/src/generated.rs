@@ -443,7 +443,7 @@ pub enum Kind {
     ReadFeed = 10,
     /// ClaimEnded, to the displaced owner, besides the feed.
     ClaimEnded = 11,
-    /// DeliverRequest: messages for the subscribers of the receiving node.
+    /// Reserved: no release sends it.
     Deliver = 12,
     /// ProposeRequest to the leader of the cluster group.
     ClusterPropose = 13,

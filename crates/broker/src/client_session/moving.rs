@@ -101,18 +101,6 @@ impl ClientSession {
         Some(inner.session.end_here(given.since))
     }
 
-    /// The state of a session that moves to a node of an earlier version, and its end here, in one step.
-    pub(crate) fn move_out(&self, wanted: Wanted, limits: QueueLimits, now: BootTime) -> Result<Copied, NotCopied> {
-        let mut inner = self.inner.lock();
-        if inner.over || !inner.belongs_to(wanted) || inner.holder.is_some() {
-            return Err(NotCopied::Gone);
-        }
-        let copied = inner.export(limits, now)?;
-        // Also what came by shared subscriptions moves with it: nobody else gets it.
-        let _ = self.end_locked(&mut inner);
-        Ok(copied)
-    }
-
     /// Goes on with the session of another node; what was collected meanwhile comes behind it. Gives the end of its time and
     /// how many messages had no room.
     pub(crate) fn move_in(

@@ -38,7 +38,7 @@ use crate::{
 use futures_util::future::join_all;
 use rollcall_contracts::{ClaimGranted, EVENTS_ROOT, SessionLinks};
 use rollcall_routing::split_shared;
-use rollcall_session::{ConnectRefusal, SessionMarks};
+use rollcall_session::ConnectRefusal;
 use rollcall_types::{BootTime, ClientId, DisconnectReason, Epoch, FeedPosition, NodeId, PartitionId};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -178,25 +178,20 @@ impl Broker {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let session = Arc::new(ClientSession::new(number, sought.client_id.clone(), sought.username.clone()));
         let mut collecting = Collecting { broker: self.clone(), session: session.clone(), complete: false };
-        let Found { node, epoch, subscriptions, stays } = found;
+        let Found { node, epoch, subscriptions } = found;
         let wants_events = subscriptions.iter().any(|one| is_of_events(&one.filter));
         self.subscriptions.add_moved(&session, subscriptions);
         self.known_elsewhere().await?;
         // Later events are delivered here, so the old node must deliver up to these positions.
         let events = self.event_progress.as_ref().filter(|_| wants_events).map(|progress| progress.begun());
         flush_all(&**links, node).await?;
-        let copied = match stays {
-            true => copy(&**links, node, epoch, events.unwrap_or_default(), sought).await?,
-            false => take(&**links, node, epoch, sought).await?,
-        };
+        let copied = copy(&**links, node, epoch, events.unwrap_or_default(), sought).await?;
         let Some(copied) = copied else { return Ok(None) };
         let served = Served { epoch: sought.to, incarnation };
         let (until, left_out) = session.move_in(copied, served, self.queue_limits(), self.lease.now());
         (0..left_out).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
         let is_kept = self.put_away_here(&session, until);
-        if stays {
-            self.confirm(links.clone(), node, sought).await;
-        }
+        self.confirm(links.clone(), node, sought).await;
         if !is_kept {
             return Ok(None);
         }
@@ -266,21 +261,6 @@ async fn copy(
         }
     }
     Err(SessionsUnavailable)
-}
-
-/// The same of a node of an earlier version, which forgets the session as it answers.
-async fn take(
-    links: &dyn SessionLinks,
-    node: NodeId,
-    epoch: Epoch,
-    sought: &Sought,
-) -> Result<Option<Copied>, SessionsUnavailable> {
-    let request = Request::Take { client_id: sought.client_id.as_str().to_owned(), epoch };
-    match ask(links, node, &request, ANSWER_WITHIN).await {
-        Answer::Said(Reply::Taken(state)) => Ok(Some(Copied { state: *state, marks: SessionMarks::default() })),
-        Answer::Said(Reply::Unavailable) | Answer::Silence => Err(SessionsUnavailable),
-        Answer::Said(_) | Answer::Refused => Ok(None),
-    }
 }
 
 /// Whatever was published before reaches the node before this returns. A silent node may still have some of it, until it

@@ -42,8 +42,6 @@ pub(crate) struct Found {
     /// Epoch it was last served under.
     pub(crate) epoch: Epoch,
     pub(crate) subscriptions: Vec<MovedSubscription>,
-    /// It stays there until it is confirmed that it goes on elsewhere. A node of an earlier version gives it away at once.
-    pub(crate) stays: bool,
 }
 
 /// What a node says.
@@ -105,20 +103,8 @@ pub(crate) async fn search(links: &dyn SessionLinks, sought: &Sought) -> Result<
 async fn look(links: &dyn SessionLinks, node: NodeId, sought: &Sought) -> Has {
     let (client_id, username) = (sought.client_id.as_str().to_owned(), sought.username.as_ref().to_owned());
     let (partition, last, to) = (sought.partition, sought.last, sought.to);
-    let seek = Seek { client_id: client_id.clone(), username: username.clone(), partition, last, to };
-    match ask(links, node, &Request::Seek(seek), ANSWER_WITHIN).await {
-        Answer::Said(Reply::Held { epoch, subscriptions }) => {
-            return Has::Session(Found { node, epoch, subscriptions, stays: true });
-        }
-        Answer::Said(Reply::Unavailable) => return Has::Unavailable,
-        Answer::Said(_) => return Has::Nothing,
-        Answer::Silence => return Has::Silence,
-        Answer::Refused => {}
-    }
-    match ask(links, node, &Request::Find { client_id, username, epoch: last }, ANSWER_WITHIN).await {
-        Answer::Said(Reply::Found(subscriptions)) => {
-            Has::Session(Found { node, epoch: last, subscriptions, stays: false })
-        }
+    match ask(links, node, &Request::Seek(Seek { client_id, username, partition, last, to }), ANSWER_WITHIN).await {
+        Answer::Said(Reply::Held { epoch, subscriptions }) => Has::Session(Found { node, epoch, subscriptions }),
         Answer::Said(Reply::Unavailable) => Has::Unavailable,
         Answer::Said(_) | Answer::Refused => Has::Nothing,
         Answer::Silence => Has::Silence,

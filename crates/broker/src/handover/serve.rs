@@ -35,9 +35,7 @@ impl Broker {
     /// A sentence, when the request cannot be read.
     pub async fn answer_handover(self: &Arc<Self>, request: &[u8]) -> Result<Bytes, String> {
         match decode(request)? {
-            Request::Find { client_id, username, epoch } => {
-                encode(&self.find_leaving(&client_id, &username, epoch).await?)
-            }
+            Request::Reserved0 | Request::Reserved2 => Err("unsupported session request".to_owned()),
             Request::Flush { to } => {
                 if let Some(links) = self.session_links.as_ref() {
                     links.flush(to).await;
@@ -48,7 +46,6 @@ impl Broker {
                 self.flush_inbox_writes().await;
                 encode(&Reply::Flushed)
             }
-            Request::Take { client_id, epoch } => self.give_away(&client_id, epoch).await,
             Request::Discard { client_id, epoch } => {
                 let client_id = named(&client_id)?;
                 // One that cannot be found now is out of date, and ends with its time.
@@ -76,16 +73,6 @@ impl Broker {
             Request::Confirm { client_id, to } => self.confirm_moved(&client_id, to).await,
             Request::End { client_id, up_to } => done(self.end_session_here(&named(&client_id)?, up_to).await),
         }
-    }
-
-    async fn find_leaving(&self, client_id: &str, username: &str, epoch: Epoch) -> Result<Reply, String> {
-        let client_id = named(client_id)?;
-        let Ok(session) = self.held_or_kept(&client_id).await else { return Ok(Reply::Unavailable) };
-        let session = session.filter(|session| *session.username == *username);
-        Ok(match session.filter(|session| self.take_from_connection(session, self.wanted_under(epoch))) {
-            Some(session) => Reply::Found(self.subscriptions.of(&session)),
-            None => Reply::None,
-        })
     }
 
     async fn seek(&self, seek: Seek) -> Result<Reply, String> {
@@ -145,7 +132,7 @@ impl Broker {
             tracing::warn!("a session moves before all events are told here; its client sees it by prev_epoch");
         }
         let copied = self.settled(&session, || session.copy(epoch, to, self.queue_limits(), self.lease.now())).await;
-        self.encode_copied(copied, |copied| Reply::Copied(Box::new(copied)))
+        self.encode_copied(copied)
     }
 
     /// The session goes on elsewhere.
@@ -162,20 +149,6 @@ impl Broker {
         self.count_subscriptions();
         self.deliver_again(orphans);
         encode(&Reply::Done(Done::Yes { changed: true }))
-    }
-
-    async fn give_away(&self, client_id: &str, epoch: Epoch) -> Result<Bytes, String> {
-        let client_id = named(client_id)?;
-        let Ok(session) = self.held_or_kept(&client_id).await else { return encode(&Reply::Unavailable) };
-        let Some(session) = session else { return encode(&Reply::None) };
-        let wanted = self.wanted_under(epoch);
-        let moved = self.settled(&session, || session.move_out(wanted, self.queue_limits(), self.lease.now())).await;
-        if moved.is_ok() {
-            self.forget_session(&session);
-            self.moved_away.notify_waiters();
-            self.count_subscriptions();
-        }
-        self.encode_copied(moved, |copied| Reply::Taken(Box::new(copied.state)))
     }
 
     /// Waits, not for long, for the verdicts of what the client published last. What is copied counts only while this node
@@ -195,17 +168,13 @@ impl Broker {
         }
     }
 
-    fn encode_copied(
-        &self,
-        copied: Result<Copied, NotCopied>,
-        reply: impl Fn(Copied) -> Reply,
-    ) -> Result<Bytes, String> {
+    fn encode_copied(&self, copied: Result<Copied, NotCopied>) -> Result<Bytes, String> {
         let copied = match copied {
             Ok(copied) => copied,
             Err(NotCopied::Gone) => return encode(&Reply::None),
             Err(NotCopied::NotYet) => return encode(&Reply::Unavailable),
         };
-        let (reply, left_out) = encode_session(copied, reply)?;
+        let (reply, left_out) = encode_session(copied)?;
         if left_out > 0 {
             tracing::warn!(left_out, "a session that moves is too large, its newest messages are dropped");
             (0..left_out).for_each(|_| self.metrics.dropped(DropReason::QueueFull));

@@ -3,7 +3,6 @@
 use crate::client_session::Copied;
 use bytes::Bytes;
 use rollcall_contracts::Refusal;
-use rollcall_session::SessionState;
 use rollcall_types::{ClientId, Epoch, FeedPosition, NodeId, PartitionId, QoS};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::num::NonZeroU32;
@@ -17,34 +16,66 @@ pub(crate) const SESSION_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// What is asked.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Has this node the session that was last served under this epoch? Its connection has to leave it. Asked by programs
-    /// that do not know [`Request::Seek`], and of those.
-    Find { client_id: String, username: String, epoch: Epoch },
+    /// Variants are encoded by position, so unused positions stay reserved.
+    Reserved0,
     /// Wait until what this node sent to that one before has been taken.
-    Flush { to: NodeId },
-    /// Give the session away. Asked by programs that do not know [`Request::Copy`], and of those.
-    Take { client_id: String, epoch: Epoch },
+    Flush {
+        to: NodeId,
+    },
+    Reserved2,
     /// The client began anew elsewhere: the session is over.
-    Discard { client_id: String, epoch: Epoch },
+    Discard {
+        client_id: String,
+        epoch: Epoch,
+    },
     /// What has this node of the client? Nothing changes.
-    Held { client_id: String },
+    Held {
+        client_id: String,
+    },
     /// Subscribe the session of the connection of this epoch.
-    Subscribe { client_id: String, epoch: Epoch, wanted: MovedSubscription },
+    Subscribe {
+        client_id: String,
+        epoch: Epoch,
+        wanted: MovedSubscription,
+    },
     /// Take a subscription from the session last served under this epoch.
-    Unsubscribe { client_id: String, epoch: Epoch, filter: String },
+    Unsubscribe {
+        client_id: String,
+        epoch: Epoch,
+        filter: String,
+    },
     /// End the session last served under this epoch or an earlier one, and its connection.
-    End { client_id: String, up_to: Epoch },
+    End {
+        client_id: String,
+        up_to: Epoch,
+    },
     /// Who wants what on this node? Nothing changes.
-    Interests { prefix: String, after: String, most: u32, with_members: bool },
+    Interests {
+        prefix: String,
+        after: String,
+        most: u32,
+        with_members: bool,
+    },
     /// Has this node a session of the client? Its connection has to leave it.
     Seek(Seek),
     /// What is in the session last served under this epoch, for the claim `to`? It stays until that is confirmed. Events up to
     /// these places must be in it, if they come in time.
-    Copy { client_id: String, epoch: Epoch, to: Epoch, events: Vec<(PartitionId, FeedPosition)> },
+    Copy {
+        client_id: String,
+        epoch: Epoch,
+        to: Epoch,
+        events: Vec<(PartitionId, FeedPosition)>,
+    },
     /// The session goes on under the claim `to`, on the node that says so.
-    Confirm { client_id: String, to: Epoch },
+    Confirm {
+        client_id: String,
+        to: Epoch,
+    },
     /// Which connections did this node refuse lately, with this text in id, account or address? Nothing changes.
-    Refusals { text: String, most: u32 },
+    Refusals {
+        text: String,
+        most: u32,
+    },
     /// Wait until the messages that this node has accepted so far are in their inbox groups.
     FlushInboxWrites,
 }
@@ -67,20 +98,24 @@ pub(crate) struct Seek {
 pub(crate) enum Reply {
     /// No such session, or no more.
     None,
-    /// It is here, with these subscriptions.
-    Found(Vec<MovedSubscription>),
+    Reserved1,
     /// All was taken.
     Flushed,
-    /// The session, which is no longer here.
-    Taken(Box<SessionState>),
-    /// Whether it is here cannot be known now. A program that does not know this answer takes it for none.
+    Reserved3,
+    /// Whether it is here cannot be known now.
     Unavailable,
     /// The session of the client, last served under this epoch.
-    Held { epoch: Epoch, subscriptions: Vec<MovedSubscription> },
+    Held {
+        epoch: Epoch,
+        subscriptions: Vec<MovedSubscription>,
+    },
     /// What became of a change.
     Done(Done),
     /// Filters in their order, and whether there are more.
-    Interests { interests: Vec<InterestHere>, more: bool },
+    Interests {
+        interests: Vec<InterestHere>,
+        more: bool,
+    },
     /// What is in the session, which is still here.
     Copied(Box<Copied>),
     /// The latest first.
@@ -146,10 +181,10 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 
 /// The answer with the session, cut to what one call may carry: what was sent to the client already goes first, then the
 /// beginning of what waits, so that no message overtakes one that is missing. Gives how many were left out.
-pub(crate) fn encode_session(mut copied: Copied, reply: impl Fn(Copied) -> Reply) -> Result<(Bytes, usize), String> {
+pub(crate) fn encode_session(mut copied: Copied) -> Result<(Bytes, usize), String> {
     let mut left_out = 0;
     loop {
-        let reply = encode(&reply(copied.clone()))?;
+        let reply = encode(&Reply::Copied(Box::new(copied.clone())))?;
         if reply.len() <= SESSION_BYTES_MAX {
             return Ok((reply, left_out));
         }
@@ -170,7 +205,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use rollcall_session::{DeliveryMark, SessionMarks, StoredDelivery, StoredUnderWay};
+    use rollcall_session::{DeliveryMark, SessionMarks, SessionState, StoredDelivery, StoredUnderWay};
     use rollcall_types::{LogIndex, Message, MessageProperties};
     use std::sync::Arc;
 
@@ -215,13 +250,8 @@ mod tests {
             to: Epoch(2),
         };
         let place = FeedPosition { index: LogIndex(4), ordinal: 5 };
-        let requests: [(Request, &[u8]); 13] = [
-            (
-                Request::Find { client_id: "c".to_owned(), username: "u".to_owned(), epoch: Epoch(300) },
-                &[1, 0, 1, b'c', 1, b'u', 172, 2],
-            ),
+        let requests: [(Request, &[u8]); 11] = [
             (Request::Flush { to: NodeId(3) }, &[1, 1, 3]),
-            (Request::Take { client_id: "c".to_owned(), epoch: Epoch(1) }, &[1, 2, 1, b'c', 1]),
             (Request::Discard { client_id: "c".to_owned(), epoch: Epoch(1) }, &[1, 3, 1, b'c', 1]),
             (Request::Held { client_id: client_id() }, &[1, 4, 1, b'c']),
             (
@@ -276,11 +306,11 @@ mod tests {
         let marks = SessionMarks { queue: vec![mark], under_way: vec![DeliveryMark::default()] };
         let replies: [(Reply, &[u8]); 16] = [
             (Reply::None, &[1, 0]),
-            (Reply::Found(vec![found]), &[1, 1, 1, 1, b'f', 2, 1, 0, 1, 9]),
+            (Reply::Held { epoch: Epoch(1), subscriptions: vec![found] }, &[1, 5, 1, 1, 1, b'f', 2, 1, 0, 1, 9]),
             (Reply::Flushed, &[1, 2]),
             (
-                Reply::Taken(Box::new(state(vec![message(1)]))),
-                &[1, 3, 60, 1, 1, b't', 1, 7, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 1, 172, 2, 1, 4, 0, 5, 0],
+                Reply::Copied(Box::new(Copied { state: state(vec![message(1)]), marks: SessionMarks::default() })),
+                &[1, 8, 60, 1, 1, b't', 1, 7, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 1, 172, 2, 1, 4, 0, 5, 0, 0, 0],
             ),
             (Reply::Unavailable, &[1, 4]),
             (Reply::Held { epoch: Epoch(300), subscriptions: vec![wanted()] }, &[1, 5, 172, 2, 1, 1, b'f', 1, 0, 1, 0]),
@@ -313,11 +343,10 @@ mod tests {
     fn a_session_that_is_too_large_loses_its_newest_messages() {
         let large = state(vec![message(1024 * 1024); 20]);
         let copied = Copied { state: large.clone(), marks: SessionMarks::default() };
-        let taken = |copied: Copied| Reply::Taken(Box::new(copied.state));
-        let (bytes, left_out) = encode_session(copied, taken).unwrap();
+        let (bytes, left_out) = encode_session(copied).unwrap();
         assert!(bytes.len() <= SESSION_BYTES_MAX && (1..10).contains(&left_out), "{left_out}");
-        let Reply::Taken(moved) = decode(&bytes).unwrap() else { panic!("no session") };
-        assert_eq!(moved.queue[..], large.queue[..20 - left_out]);
-        assert_eq!(moved.under_way, large.under_way);
+        let Reply::Copied(moved) = decode(&bytes).unwrap() else { panic!("no session") };
+        assert_eq!(moved.state.queue[..], large.queue[..20 - left_out]);
+        assert_eq!(moved.state.under_way, large.under_way);
     }
 }

@@ -6,12 +6,10 @@ use crate::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use prost::Message as _;
-use rollcall_contracts::{DeliveryTarget as _, PeerCall, PeerHandler};
+use rollcall_contracts::{PeerCall, PeerHandler};
 use rollcall_forwarding::{answer_keep_alive, answer_point_to_point};
-use rollcall_proto::{DeliverRequest, Kind};
-use rollcall_raft::payload;
-use rollcall_types::{Message, NodeId};
+use rollcall_proto::Kind;
+use rollcall_types::NodeId;
 use std::sync::{Arc, OnceLock};
 
 /// Answers peers; refuses while the node starts.
@@ -28,14 +26,6 @@ impl PeerHandler for PeerCalls {
     async fn handle(&self, call: PeerCall) -> Result<Bytes, String> {
         let Parts { member, streams, .. } = self.parts()?;
         match Kind::from_number(call.kind) {
-            Some(Kind::Deliver) => {
-                let request = DeliverRequest::decode(call.payload).map_err(|e| e.to_string())?;
-                for bytes in request.messages {
-                    let message: Message = payload::decode(&bytes).map_err(|e| e.to_string())?;
-                    member.broker.deliver_local(Arc::new(message));
-                }
-                Ok(Bytes::new())
-            }
             Some(Kind::PointToPoint) => answer_point_to_point(&member.broker, &call.payload).await,
             Some(Kind::KeepAlive) => answer_keep_alive(&member.broker, &call.payload).await,
             Some(Kind::Stream) => streams.answer(call.from, call.payload),

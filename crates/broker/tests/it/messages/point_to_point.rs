@@ -42,7 +42,7 @@ async fn what_another_node_sends_again_under_its_number_is_delivered_once() {
         assert!(send(Some(number)).await, "each time it is reported as taken");
     }
     assert_eq!(deliveries(a.connection()).len(), 2);
-    assert!(send(None).await && send(None).await, "from nodes of earlier versions");
+    assert!(send(None).await && send(None).await, "without a number, as at QoS 0");
     assert_eq!(deliveries(a.connection()).len(), 2);
 }
 
