@@ -9,9 +9,14 @@ use crate::{
     groups::{Groups, group::GroupHandle, quorum::is_quorum},
     reads::term_check,
 };
+use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use rollcall_types::NodeId;
+use openraft::{async_runtime::watch::WatchReceiver as _, raft::TransferLeaderRequest};
+use rollcall_proto::Kind;
+use rollcall_storage::TypeConfig;
+use rollcall_types::{GroupId, NodeId};
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -29,9 +34,29 @@ async fn check_quorum(groups: &Groups, handle: &GroupHandle) {
         Some(term) if !handle.is_acknowledged_by_quorum() && !hears_quorum(groups, handle).await => Some(term),
         _ => None,
     };
-    if handle.outbound.mute(muted) && muted.is_some() {
+    let is_change = handle.outbound.mute(muted);
+    if is_change && muted.is_some() {
         tracing::info!(group = %handle.id, "no majority answers this leader in time: the others may elect");
     }
+    if !is_change && muted.is_some() && handle.id == GroupId::CLUSTER {
+        request_election(groups, handle).await;
+    }
+}
+
+async fn request_election(groups: &Groups, handle: &GroupHandle) {
+    // All leases depend on this group, and appends that are still in the socket delay the election timeout. openraft's own
+    // transfer would wait for entries that a muted leader does not send.
+    let voters = other_voters(handle);
+    let Some(successor) = voters.iter().max_by_key(|voter| handle.lag_of(**voter).map(Reverse)) else { return };
+    let vote = handle.raft.server_metrics().borrow_watched().vote;
+    if handle.leading_term() != Some(vote.leader_id.term) {
+        return;
+    }
+    let request = TransferLeaderRequest::<TypeConfig>::new(vote, successor.0, None);
+    let Ok(request) = handle.clock.encode_message(&request).map(Bytes::from) else { return };
+    let kind = Kind::RaftTransferLeader as u32;
+    join_all(voters.iter().map(|voter| groups.mesh().call(*voter, kind, handle.id.0, 0, request.clone(), READ_TRY)))
+        .await;
 }
 
 /// Any answer counts: it needs no disk, and a voter with a later term has to get the append that deposes this leader.
