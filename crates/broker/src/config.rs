@@ -1,6 +1,7 @@
 //! Settings of the broker.
 
 use rollcall_routing::Strategy;
+use rollcall_session::QueueLimits;
 use rollcall_types::QueuePolicy;
 
 /// Settings of the broker. 0 switches a limit off where the field says so.
@@ -39,6 +40,12 @@ pub struct BrokerConfig {
     pub reconcile_grace_ms: u64,
     /// Waves in which a drain closes the connections.
     pub drain_waves: u32,
+}
+
+impl BrokerConfig {
+    pub(crate) fn queue_limits(&self) -> QueueLimits {
+        QueueLimits { messages: self.client_queue_messages, bytes: self.client_queue_bytes }
+    }
 }
 
 impl Default for BrokerConfig {

@@ -1,7 +1,7 @@
 //! What a broker is built from.
 
 use crate::{
-    connect::registry::{Ended, Registry},
+    connection::registry::{Ended, Registry},
     sessions::store::SessionStore,
 };
 use rollcall_contracts::{

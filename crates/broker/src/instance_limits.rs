@@ -1,25 +1,44 @@
 //! This node's part of the instance's limits on what is there at a time: connections and subscriptions. Rates are
 //! admission's.
 
+use crate::{
+    connection::registry::Registry, inboxes::Inboxes, metrics::Metrics, resources::Resources,
+    subscriptions::Subscriptions,
+};
 use rollcall_contracts::{CapacityLimit, OfCapacities};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, AtomicUsize, Ordering},
+};
 
-/// The parts. They follow the demand; what is there beyond a smaller one stays.
-#[derive(Debug)]
-pub(crate) struct InstanceLimits {
+/// This node's share of the instance limits, and its usage. Lowering a share removes nothing.
+pub struct InstanceLimits {
+    metrics: Arc<Metrics>,
+    registry: Arc<Registry>,
+    subscriptions: Arc<Subscriptions>,
+    inboxes: Arc<Inboxes>,
     most: OfCapacities<AtomicUsize>,
-    /// How many were asked for so far, taken or not.
+    /// Requests so far, granted or not.
     asked: OfCapacities<AtomicU64>,
-}
-
-impl Default for InstanceLimits {
-    fn default() -> Self {
-        InstanceLimits { most: [const { AtomicUsize::new(usize::MAX) }; 2], asked: OfCapacities::default() }
-    }
+    /// Cached, because the gauge is set too often to scan every group.
+    offline_subscriptions: AtomicUsize,
 }
 
 impl InstanceLimits {
-    pub(crate) fn set(&self, connections: usize, subscriptions: usize) {
+    pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>) -> Arc<Self> {
+        Arc::new(InstanceLimits {
+            metrics: resources.metrics.clone(),
+            registry: resources.registry.clone(),
+            subscriptions: resources.subscriptions.clone(),
+            inboxes: inboxes.clone(),
+            most: [const { AtomicUsize::new(usize::MAX) }; 2],
+            asked: OfCapacities::default(),
+            offline_subscriptions: AtomicUsize::default(),
+        })
+    }
+
+    /// Sets this node's share; `usize::MAX` means no limit.
+    pub fn set_shares(&self, connections: usize, subscriptions: usize) {
         for (most, now) in self.most.iter().zip([connections, subscriptions]) {
             most.store(now, Ordering::Relaxed);
         }
@@ -31,17 +50,52 @@ impl InstanceLimits {
     }
 
     /// How many were asked for so far.
-    pub(crate) fn asked(&self, level: CapacityLimit) -> u64 {
+    fn asked(&self, level: CapacityLimit) -> u64 {
         self.asked[level as usize].load(Ordering::Relaxed)
     }
 
     /// Connections with a claim on this node, at most.
-    pub(crate) fn connections(&self) -> usize {
+    pub(crate) fn connections_max(&self) -> usize {
         self.most[CapacityLimit::Connections as usize].load(Ordering::Relaxed)
     }
 
     /// Subscriptions of this node's sessions, at most.
-    pub(crate) fn subscriptions(&self) -> usize {
+    fn subscriptions_max(&self) -> usize {
         self.most[CapacityLimit::Subscriptions as usize].load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_subscriptions(&self) {
+        #[allow(clippy::cast_precision_loss)] // far below 2^52
+        self.metrics
+            .subscriptions
+            .set((self.subscriptions.count() + self.offline_subscriptions.load(Ordering::Relaxed)) as f64);
+    }
+
+    /// Subscriptions of the sessions here, and of those that are away in the groups that this node leads.
+    pub(crate) fn subscriptions_held(&self) -> usize {
+        self.subscriptions.count() + self.inboxes.subscriptions_away()
+    }
+
+    /// What this node's part of the instance's limit leaves for the sessions here.
+    pub(crate) fn subscriptions_here_max(&self) -> usize {
+        match self.subscriptions_max() {
+            usize::MAX => usize::MAX,
+            most => most.saturating_sub(self.inboxes.subscriptions_away()),
+        }
+    }
+
+    pub(crate) fn count_away(&self) {
+        self.offline_subscriptions.store(self.inboxes.subscriptions_away(), Ordering::Relaxed);
+        self.count_subscriptions();
+    }
+
+    /// How many there are of a level on this node, and how many were asked for so far, taken or not.
+    #[must_use]
+    pub fn instance_use(&self, level: CapacityLimit) -> (usize, u64) {
+        let held = match level {
+            CapacityLimit::Connections => self.registry.online(),
+            CapacityLimit::Subscriptions => self.subscriptions_held(),
+        };
+        (held, self.asked(level))
     }
 }

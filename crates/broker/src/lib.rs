@@ -1,60 +1,101 @@
-//! Runs the sessions of one node: who is connected here, the way of a CONNECT to its claim, endings, and messages.
+//! The connections, sessions and messages of one node.
 //!
-//! [`Broker`] is the shell around the rules of `session` and `routing`. It asks the mechanisms of `contracts` (presence
-//! store, lease, admission, other nodes) and never a socket: a listener hands it a valid CONNECT with
-//! [`Broker::connect`], gets a [`HeldClaim`] with the [`Connection`] behind it, writes only while
-//! [`Connection::may_send`] says so, and at the end closes its socket and then calls [`HeldClaim::release`]; or the
-//! reverse with [`HeldClaim::release_before_close`], where the client has left by itself.
+//! The broker runs the rules of `session` and `routing` against the traits of `contracts`, and never touches a socket. A listener
+//! passes a valid CONNECT to [`Connector::connect`] and gets a [`HeldClaim`] with its [`Connection`]. It writes only while
+//! [`Connection::may_send`] is true. At the end it closes the socket and then calls [`HeldClaim::release`], or, if the client
+//! sent DISCONNECT, calls [`HeldClaim::release_before_close`] first.
 //!
-//! What does not belong here: bytes, codecs, sockets, Raft, the mesh, accounts.
+//! [`Broker`] only holds the components. Each owns its state, and a module uses only modules in earlier rows:
 //!
-//! A session that outlives its connection has an inbox in a replicated log (`inboxes/mod.rs`). Until the cluster has founded
-//! those, it waits in this node's memory, and a CONNECT on another node brings it there (`handover/fetch.rs`). A message of a
-//! shared subscription goes to one member in the cluster: the publisher's node chooses a node, that node a member.
+//! | modules | job |
+//! |---|---|
+//! | `client_session`, `connection`, `subscriptions`, `peers` | the state of sessions, connections and subscriptions |
+//! | `session_events`, `inboxes`, `instance_limits` | queues of events, access to the inbox groups, limits |
+//! | `delivery`, `sessions`, `retained` | delivery to queues, the session life cycle, retained messages |
+//! | `publish`, `wills`, `events`, `access`, `subscribe` | PUBLISH and SUBSCRIBE, and what builds on them |
+//! | `inbox_tasks`, `handover`, `connect` | inbox readers and maintenance, CONNECT |
+//! | `admin`, `drain`, `reconcile` | operator and peer requests, shutdown |
 //!
-//! Start reading at `connect/mod.rs`, the way of a CONNECT; `connect/registry.rs` has the one slot per client id,
-//! `client_session.rs` what outlives a connection.
+//! Start reading at `connect/mod.rs` and `publish/mod.rs`.
 
 #![forbid(unsafe_code)]
 
 mod access;
-mod away;
+mod admin;
 mod broker;
-mod client_control;
 mod client_session;
 mod config;
 mod connect;
-mod data_plane;
+mod connection;
+mod delivery;
 mod dependencies;
 mod drain;
 mod events;
 mod handover;
+mod inbox_tasks;
 mod inboxes;
 mod instance_limits;
-mod keep_alive;
 mod metrics;
+mod peers;
+mod permissions;
 mod publish;
 mod reconcile;
-mod refusals;
+mod resources;
 mod retained;
+mod session_events;
 mod sessions;
+mod subscribe;
 mod subscriptions;
+mod system_topics;
+mod wills;
 
+pub use access::AccessEnforcer;
+pub use admin::{
+    clients::ClientAdmin,
+    data_plane::HttpDataPlane,
+    interests::InterestQueries,
+    peer_server::PeerServer,
+    refusals::{RefusalLog, Refused},
+};
 pub use broker::Broker;
 pub use config::BrokerConfig;
-pub use connect::connection::{Connection, ToConnection};
-pub use connect::enhanced::{Authenticated, Exchange, Proved};
-pub use connect::held_claim::HeldClaim;
-pub use connect::peer::Peer;
-pub use connect::sockets::{ClosingSignal, OpenSocket};
+pub use connect::{
+    Connector,
+    authorize::{
+        ConnectAuthorizer,
+        enhanced::{Authenticated, Exchange, Proved},
+    },
+    held_claim::HeldClaim,
+};
+pub use connection::{
+    Connection, ToConnection,
+    peer::Peer,
+    sockets::{ClosingSignal, OpenSocket, Sockets},
+};
+pub use delivery::{
+    LocalDelivery,
+    shared::SharedDispatcher,
+    verdict::{BeforeDelivery, LaterVerdict, Published},
+};
 pub use dependencies::{Connections, Dependencies, Extensions};
-pub use drain::DrainReport;
-pub use events::SubscribersEased;
+pub use drain::{DrainReport, Drainer};
+pub use events::{Events, SubscribersEased};
+pub use inbox_tasks::shared_lag::SharedLag;
+pub use instance_limits::InstanceLimits;
 pub use metrics::describe_metrics;
-pub use publish::verdict::{BeforeDelivery, LaterVerdict, Published};
-pub use reconcile::Reconciled;
-pub use refusals::Refused;
-pub use sessions::in_memory::MemorySessions;
-pub use sessions::store::{DetachedSession, NotKept, SessionStore, SessionsUnavailable};
-pub use subscriptions::announce::{LaterAnswers, Subscribed};
-pub use subscriptions::subscribe::OverRate;
+pub use publish::{Publisher, point_to_point::PointToPoint};
+pub use reconcile::{Reconciled, Reconciler};
+pub use retained::Retained;
+pub use session_events::SessionEvents;
+pub use sessions::{
+    Sessions,
+    claim_updates::ClaimTracker,
+    in_memory::MemorySessions,
+    store::{DetachedSession, NotKept, SessionStore, SessionsUnavailable},
+};
+pub use subscribe::{
+    OverRate, SubscribeHandler,
+    announce::{LaterAnswers, Subscribed},
+};
+pub use system_topics::SystemTopics;
+pub use wills::Wills;

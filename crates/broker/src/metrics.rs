@@ -194,6 +194,10 @@ impl Metrics {
         self.totals.sent.fetch_add(1, Ordering::Relaxed);
     }
 
+    pub(crate) fn expired(&self, messages: usize) {
+        (0..messages).for_each(|_| self.dropped(DropReason::Expired));
+    }
+
     pub(crate) fn dropped(&self, reason: DropReason) {
         self.totals.dropped.fetch_add(1, Ordering::Relaxed);
         match reason {

@@ -1,21 +1,22 @@
 //! Sockets against claims, again and again: a claim of one's own without a socket is released, a socket whose epoch is
 //! not current is closed, never re-proposed.
 
-use crate::{Broker, Connection};
+use crate::{
+    config::BrokerConfig,
+    connection::{Connection, registry::Registry},
+    events::Events,
+    metrics::Metrics,
+    resources::Resources,
+    sessions::Sessions,
+};
 use parking_lot::Mutex;
+use rollcall_contracts::{LeaseGate, PresenceStore};
 use rollcall_session::Order;
 use rollcall_types::{BootTime, ClientId, DisconnectReason, Epoch};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-
-/// What looked wrong at the last looks, and since when. A look may be a little behind or ahead of the sockets, so only
-/// what stays wrong for the grace is acted upon.
-#[derive(Debug, Default)]
-pub(crate) struct Suspects {
-    seen: Mutex<Seen>,
-}
 
 #[derive(Debug, Default)]
 struct Seen {
@@ -34,7 +35,33 @@ pub struct Reconciled {
     pub closed: usize,
 }
 
-impl Broker {
+/// Compares this node's sockets with its claims.
+pub struct Reconciler {
+    config: Arc<BrokerConfig>,
+    metrics: Arc<Metrics>,
+    store: Arc<dyn PresenceStore>,
+    lease: Arc<dyn LeaseGate>,
+    registry: Arc<Registry>,
+    sessions: Arc<Sessions>,
+    events: Arc<Events>,
+    /// Mismatches and when each was first seen. Only those that outlast the grace period are corrected.
+    seen: Mutex<Seen>,
+}
+
+impl Reconciler {
+    pub(crate) fn new(resources: &Resources, sessions: &Arc<Sessions>, events: &Arc<Events>) -> Arc<Self> {
+        Arc::new(Reconciler {
+            config: resources.config.clone(),
+            metrics: resources.metrics.clone(),
+            store: resources.store.clone(),
+            lease: resources.lease.clone(),
+            registry: resources.registry.clone(),
+            sessions: sessions.clone(),
+            events: events.clone(),
+            seen: Mutex::default(),
+        })
+    }
+
     /// The client ids held by connections of this node, with their epochs.
     #[must_use]
     pub fn held(&self) -> Vec<(ClientId, Epoch)> {
@@ -45,8 +72,8 @@ impl Broker {
     /// sockets. To be called every second or so. Sessions whose time is over are swept too, and who
     /// missed events is notified.
     pub fn reconcile(&self, claims: impl IntoIterator<Item = (ClientId, Epoch)>) -> Reconciled {
-        self.sweep_sessions();
-        self.notify_missed();
+        self.sessions.sweep_sessions();
+        self.events.notify_missed();
         let now = self.lease.now();
         let mut claimed = BTreeSet::new();
         let mut lone_claims = Vec::new();
@@ -87,7 +114,7 @@ impl Broker {
         now: BootTime,
     ) -> (Vec<(ClientId, Epoch)>, Vec<Arc<Connection>>) {
         let grace_ms = self.config.reconcile_grace_ms;
-        let mut seen = self.suspects.seen.lock();
+        let mut seen = self.seen.lock();
         let Seen { claims, sockets } = &mut *seen;
         let claims_now: BTreeMap<_, _> =
             lone_claims.iter().map(|lone| (lone.clone(), claims.get(lone).copied().unwrap_or(now))).collect();

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use rollcall_broker::Broker;
+use rollcall_broker::{ClientAdmin, PointToPoint};
 use rollcall_contracts::{CallError, KeepAliveError, OwnerLinks};
 use rollcall_proto::Kind;
 use rollcall_raft::{Groups, payload};
@@ -123,18 +123,19 @@ where
 
 /// Hands over what a peer sends to a client of this node. A message has a number, by which it is known when it comes again;
 /// a QoS 0 message has none.
-pub async fn answer_point_to_point(broker: &Broker, request: &[u8]) -> Result<Bytes, String> {
+pub async fn answer_point_to_point(point_to_point: &PointToPoint, request: &[u8]) -> Result<Bytes, String> {
     let (to_client, number): (ToClient, Option<u64>) = payload::decode_with_tail(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&to_client.client_id).map_err(|e| e.to_string())?;
-    let taken = broker.deliver_to_client(&client_id, to_client.epoch, &Arc::new(to_client.message), number).await;
+    let taken =
+        point_to_point.deliver_to_client(&client_id, to_client.epoch, &Arc::new(to_client.message), number).await;
     payload::encode(&taken).map(Bytes::from).map_err(|e| e.to_string())
 }
 
 /// Changes the keep-alive of a client of this node, as a peer asks.
-pub async fn answer_keep_alive(broker: &Broker, request: &[u8]) -> Result<Bytes, String> {
+pub async fn answer_keep_alive(clients: &ClientAdmin, request: &[u8]) -> Result<Bytes, String> {
     let change: KeepAliveChange = payload::decode(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&change.client_id).map_err(|e| e.to_string())?;
-    let answer = match broker.change_keep_alive_here(&client_id, change.epoch, change.keep_alive_s).await {
+    let answer = match clients.change_keep_alive_here(&client_id, change.epoch, change.keep_alive_s).await {
         Ok(()) => KeepAliveAnswer::Changed,
         Err(KeepAliveError::NotConnected) => KeepAliveAnswer::NotHere,
         Err(KeepAliveError::Off) => KeepAliveAnswer::Off,

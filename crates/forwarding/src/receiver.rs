@@ -16,15 +16,15 @@ const RECEIVED: &str = "rollcall_peer_messages_received_total";
 
 /// Hands what comes to this node's subscribers, and to its view of the peers' routes.
 pub struct StreamReceiver {
-    broker: Arc<dyn DeliveryTarget>,
+    delivery: Arc<dyn DeliveryTarget>,
     routes: Arc<Routes>,
     received: Counter,
 }
 
 impl StreamReceiver {
-    /// Messages go to the broker, and routes into the table.
-    pub fn new(broker: Arc<dyn DeliveryTarget>, routes: Arc<Routes>) -> Self {
-        StreamReceiver { broker, routes, received: counter!(RECEIVED) }
+    /// Messages go to the delivery, and routes into the table.
+    pub fn new(delivery: Arc<dyn DeliveryTarget>, routes: Arc<Routes>) -> Self {
+        StreamReceiver { delivery, routes, received: counter!(RECEIVED) }
     }
 
     fn deliver(&self, from: NodeId, message: &[u8], waited: Duration, part: &NodeDelivery) -> Taken {
@@ -34,7 +34,7 @@ impl StreamReceiver {
         };
         take_off(&mut message.properties, waited);
         self.received.increment(1);
-        let PartTaken { unserved, wait, rejected } = self.broker.deliver_part(Arc::new(message), part);
+        let PartTaken { unserved, wait, rejected } = self.delivery.deliver_part(Arc::new(message), part);
         // A group that goes on to another node takes its time anyway.
         match wait {
             _ if !unserved.is_empty() || rejected => {

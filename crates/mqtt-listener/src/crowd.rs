@@ -13,7 +13,7 @@ const LOOKS: usize = 2;
 pub(crate) async fn crowded_out(socket: &mut OpenSocket, gate: &Gate, broker: &Broker) {
     loop {
         let reads = gate.reads();
-        socket.waits_for_client(broker.lease().now());
+        socket.waits_for_client(broker.lease.now());
         socket.asked().await;
         for _ in 0..LOOKS {
             tokio::task::yield_now().await;

@@ -225,7 +225,7 @@ impl Attendant {
 
     /// The next socket of any listener, once there are not too many before CONNACK.
     async fn accept(&self) -> (TcpStream, SocketAddr, Transport) {
-        self.broker.pending_at_most(self.config.pending_max.saturating_sub(1)).await;
+        self.broker.sockets.pending_at_most(self.config.pending_max.saturating_sub(1)).await;
         let [mqtt, mqtts, ws, wss] = self.listeners.each_ref().map(Option::as_ref);
         let ((tcp, peer), transport) = tokio::select! {
             accepted = accept_from(mqtt) => (accepted, Transport::Tcp),
@@ -238,9 +238,9 @@ impl Attendant {
 
     fn hand_over(&self, workers: &Workers, tcp: TcpStream, peer: SocketAddr, transport: Transport) {
         // Subscribed before the socket counts: whoever closes all that count reaches those no worker has taken up yet.
-        let closing = self.broker.closing_signal();
-        let socket = self.broker.socket_opened();
-        let opened = self.broker.lease().now();
+        let closing = self.broker.sockets.closing_signal();
+        let socket = self.broker.sockets.open();
+        let opened = self.broker.lease.now();
         if !workers.hand_over(Accepted { tcp, peer, transport, opened, socket, closing }) {
             tracing::warn!("no worker takes a socket");
         }

@@ -42,5 +42,11 @@ pub(crate) fn record(broker: &Broker, ended: NotOpened, asking: Option<Asking>) 
     }
     let (client_id, username) = asking.map_or((None, None), |asking| (Some(asking.client_id), asking.username));
     let why = if why.is_empty() { cause.text().to_owned() } else { why };
-    broker.note_refused(Refused { address: address.to_string(), client_id, username, cause: cause.name(), why });
+    broker.refusals.note_refused(Refused {
+        address: address.to_string(),
+        client_id,
+        username,
+        cause: cause.name(),
+        why,
+    });
 }

@@ -37,7 +37,7 @@ pub(crate) async fn serve(accepted: Accepted, shared: Shared) {
     let Accepted { tcp, peer, transport, opened, mut socket, mut closing } = accepted;
     let limit = match shared.limits.connect_timeout_ms {
         0 => Duration::MAX,
-        limit_ms => Duration::from_millis(limit_ms.saturating_sub(shared.broker.lease().now().since(opened))),
+        limit_ms => Duration::from_millis(limit_ms.saturating_sub(shared.broker.lease.now().since(opened))),
     };
     let layers = Box::pin(layers::open(tcp, peer, transport, limit, &shared, gate.clone()));
     let not = |cause| NotOpened { cause, why: String::new(), address: peer };

@@ -268,7 +268,7 @@ impl Startup {
         tracing::error!(%error, "this node stops serving");
         groups.stop_answering();
         // At once, not in the waves of a drain: other nodes may already report these clients offline.
-        parts.member.broker.close_all(DisconnectReason::NodeLost);
+        parts.member.broker.drainer.close_all(DisconnectReason::NodeLost);
         stop.cancel();
         serving.await.and(Err(error))
     }

@@ -96,11 +96,12 @@ impl Parts {
                 authenticators: authenticators::offered(&config.auth, &admission).chain(methods).collect(),
             },
         );
-        upkeep.spawn(publish_events(device_events, broker.clone()));
-        let streams = IncomingStreams::new(Arc::new(StreamReceiver::new(broker.clone(), forwarder.routes())));
+        upkeep.spawn(publish_events(device_events, broker.session_events.clone()));
+        let streams = IncomingStreams::new(Arc::new(StreamReceiver::new(broker.delivery.clone(), forwarder.routes())));
 
         let (expected, burst_percent) = (config.cluster.expect_nodes, config.limits.effective().burst_percent);
-        let capacities = CapacityShare::new(member.capacities, settings::even_levels(config, expected), broker.clone());
+        let capacities =
+            CapacityShare::new(member.capacities, settings::even_levels(config, expected), broker.limits.clone());
         let even = settings::even_rates(config, expected);
         let quota = Arc::new(NodeQuota::new(member.rates, burst_percent, even, admission.clone(), capacities));
 
@@ -134,10 +135,10 @@ impl Parts {
             feeds: replication.feeds().clone(),
             retained: replication.retained().clone(),
             admission: self.admission.clone(),
-            data_plane: broker.clone(),
-            clients: broker.clone(),
-            interests: broker.clone(),
-            refusals: broker.clone(),
+            data_plane: broker.data_plane.clone(),
+            clients: broker.clients.clone(),
+            interests: broker.interests.clone(),
+            refusals: broker.refusals.clone(),
             access: Arc::new(ReplicatedAccess::new(replication.clone(), name.clone(), settings::offers_scram(config))),
             membership: Arc::new(Management::new(replication.clone(), name.clone())),
             backups: Arc::new(ReplicatedBackups::new(replication.clone(), name.clone())),

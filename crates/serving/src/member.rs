@@ -171,7 +171,7 @@ impl PeerHandler for Member {
                 let request = HeartbeatRequest::decode(call.payload).map_err(|e| e.to_string())?;
                 Ok(Bytes::from(self.leases.answer(call.from, &request).await.encode_to_vec()))
             }
-            Kind::SessionHandover => self.broker.answer_handover(&call.payload).await,
+            Kind::SessionHandover => self.broker.peer_server.answer_handover(&call.payload).await,
             kind => self.replication.answer_peer(kind, call).await,
         }
     }
@@ -197,18 +197,19 @@ async fn serve_subscribers(broker: Arc<Broker>, sys_interval: Duration, stop: Ca
     let system_topics = async {
         while !sys_interval.is_zero() {
             tokio::time::sleep(sys_interval).await;
-            broker.publish_system_topics();
+            broker.system_topics.publish_system_topics();
         }
     };
-    let (retained, shared) = (Arc::clone(&broker).answer_retained(), Arc::clone(&broker).find_members());
+    let (retained, shared) =
+        (Arc::clone(&broker.retained).answer_retained(), Arc::clone(&broker.shared).find_members());
     let lag = async {
         loop {
             tokio::time::sleep(SHARED_LAG_EVERY).await;
-            broker.count_shared_lag().await;
+            broker.shared_lag.count_shared_lag().await;
         }
     };
-    let expired = Arc::clone(&broker).end_expired();
-    let events = Arc::clone(&broker).publish_session_events();
+    let expired = Arc::clone(&broker.connector).end_expired();
+    let events = Arc::clone(&broker.events).publish_session_events();
     let inboxes = Arc::clone(&broker).serve_inboxes();
     let serving = async { tokio::join!(inboxes, retained, shared, events, system_topics, lag, expired) };
     tokio::select! {

@@ -34,10 +34,10 @@ pub(crate) async fn run(
             () = tokio::time::sleep(lease / ROUNDS_PER_LEASE) => {}
             () = asked.notified() => {}
         }
-        let asked_about = Arc::clone(&broker);
+        let asked_about = Arc::clone(&broker.reconciler);
         let Ok(held) = beside(move || asked_about.held()).await else { continue };
         let Some(claims) = claims(&replication, owner, &held).await else { continue };
-        let compared = Arc::clone(&broker);
+        let compared = Arc::clone(&broker.reconciler);
         if let Ok(found) = beside(move || compared.reconcile(claims)).await
             && found.mismatched > 0
         {

@@ -120,8 +120,8 @@ impl<'a> Serving<'a> {
                     }
                 }
                 // Also where it was taken back before its last client had gone.
-                if self.member.broker.is_draining() {
-                    self.member.broker.serve_again();
+                if self.member.broker.sockets.is_draining() {
+                    self.member.broker.drainer.serve_again();
                     self.leaving.send_replace(false);
                 }
                 let registered = tokio::select! {
@@ -138,7 +138,7 @@ impl<'a> Serving<'a> {
                 served = true;
                 let owner = Owner { node: groups.me(), incarnation };
                 tracing::info!(%incarnation, "a serving term begins");
-                self.member.broker.end_earlier_sessions(incarnation).await;
+                self.member.broker.sessions.end_earlier_sessions(incarnation).await;
                 let end = self.term(owner, listeners, &mut unopened, &quit).await;
                 self.member.quota.revoke();
                 self.member.serving.store(false, Ordering::SeqCst);
@@ -351,9 +351,9 @@ impl<'a> Serving<'a> {
             }
         } else {
             // Sockets first: the gate lets nothing through any more, and the close must come before the fence.
-            self.member.broker.close_all(DisconnectReason::NodeLost);
+            self.member.broker.drainer.close_all(DisconnectReason::NodeLost);
             listeners.close().await;
-            if !self.member.broker.all_closed(CLOSE_WITHIN).await {
+            if !self.member.broker.drainer.all_closed(CLOSE_WITHIN).await {
                 tracing::warn!("some sockets are still closing");
             }
         }
@@ -386,7 +386,7 @@ impl<'a> Serving<'a> {
     /// is retired in the log before the node leaves.
     async fn drain(&self, owner: Owner, listeners: &mut dyn Listeners, order: Order) {
         listeners.close().await;
-        let report = self.member.broker.drain(self.member.config.drain_budget, order, self.elsewhere()).await;
+        let report = self.member.broker.drainer.drain(self.member.config.drain_budget, order, self.elsewhere()).await;
         if report.left > 0 || !report.released {
             tracing::warn!(?report, "not every client left in time; the retirement ends their claims");
         }

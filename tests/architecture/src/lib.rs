@@ -12,6 +12,7 @@ pub mod examples;
 pub mod layers;
 pub mod machine_names;
 pub mod metric_names;
+pub mod modules;
 pub mod pages;
 pub mod sources;
 pub mod workspace;

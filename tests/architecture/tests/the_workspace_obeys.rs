@@ -6,7 +6,7 @@
 use rollcall_test_architecture::layers::LayerTable;
 use rollcall_test_architecture::sources::SourceFile;
 use rollcall_test_architecture::workspace::{self, from_root, root};
-use rollcall_test_architecture::{Breaches, bans, examples, machine_names, metric_names, pages, sources};
+use rollcall_test_architecture::{Breaches, bans, examples, machine_names, metric_names, modules, pages, sources};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -83,6 +83,13 @@ fn no_code_file_is_longer_than_one_can_hold_in_mind() {
         .filter(|file| !file.path.contains("/tests/"))
         .collect();
     assert_none(sources::breaches_of_size(&code));
+}
+
+#[test]
+fn the_brokers_modules_depend_one_way_and_its_types_stay_in_few_files() {
+    let files = sources_under(&["crates/broker/src"], &["rs"]);
+    assert_none(modules::import_cycles("crates/broker/src/", &files));
+    assert_none(modules::scattered_types(&files));
 }
 
 #[test]

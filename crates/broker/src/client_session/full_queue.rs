@@ -1,8 +1,7 @@
 //! The queue in memory at its limits.
 
+use crate::client_session::ClientSession;
 use rollcall_session::{Delivery, QueueLimits};
-
-use super::ClientSession;
 
 impl ClientSession {
     /// Whether a QoS 1 or 2 message of this size would be dropped.

@@ -1,15 +1,14 @@
 //! A session whose messages of QoS 1 and 2 are in a replicated inbox. It lasts for one connection, and holds only what that
 //! is about to send.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-
+use crate::client_session::{
+    ClientSession, Inner, Served, ease,
+    inbox_link::{InboxLink, Needs},
+};
 use rollcall_inbox::{Ask, Operation, Reader};
 use rollcall_session::{Delivery, InboxStart, QueueLimits, Report, ReportDue, Session};
 use rollcall_types::{ClientId, split_shared};
-
-use super::{ClientSession, Inner, Served, ease};
-use crate::inboxes::link::{InboxLink, Needs};
+use std::sync::{Arc, atomic::Ordering};
 
 /// Messages of one read.
 const READ_MESSAGES: u32 = 256;

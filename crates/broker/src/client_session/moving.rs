@@ -1,7 +1,7 @@
 //! A session on its way between nodes, as its state changes: what is known of later claims, what is copied, and which of the
 //! two places goes on with it. Who says what to whom is `handover/fetch.rs` and `handover/serve.rs`.
 
-use super::{ClientSession, Given, Inner, Served};
+use crate::client_session::{ClientSession, Given, Inner, Served};
 use rollcall_session::{Delivery, QueueLimits, Session, SessionMarks, SessionState};
 use rollcall_types::{BootTime, Epoch, Incarnation};
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,7 @@
 //! What is retained comes before the live messages of a session: room for it, and who waits for it. What is held back, and the
-//! topics that were overtaken, are in `retained/held_back.rs`.
+//! topics that were overtaken, are in `client_session/held_back.rs`.
 
-use super::{ClientSession, Inner, Over, ease};
-use crate::retained::held_back::HeldBack;
+use crate::client_session::{ClientSession, Inner, Over, ease, held_back::HeldBack};
 use rollcall_session::{Delivery, Filled, Offered, QueueLimits};
 use rollcall_types::BootTime;
 use std::{sync::atomic::Ordering, time::Duration};

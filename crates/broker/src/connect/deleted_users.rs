@@ -1,14 +1,13 @@
 //! What a deleted user left behind neither blocks a CONNECT nor is resumed by it, even before the background check
-//! (`away/access.rs`) has removed it.
+//! (`access/offline.rs`) has removed it.
 
-use crate::{Broker, client_session::SessionIdentity};
+use crate::{connect::Connector, permissions::Permissions};
 use rollcall_contracts::{ClaimError, ClaimGranted};
-use rollcall_inbox::SessionView;
 use rollcall_presence::ClaimDetails;
 use rollcall_session::ConnectRefusal;
 use rollcall_types::ClientId;
 
-impl Broker {
+impl Connector {
     /// Claims the client id, and takes it from a deleted user if necessary.
     pub(super) async fn claim(
         &self,
@@ -30,8 +29,10 @@ impl Broker {
         if holder.online() || self.admission.last_deletion(&holder.username).is_none() {
             return Some(false);
         }
-        let session = self.session_in_inbox(client_id).await.ok()?;
-        if session.is_some_and(|session| *session.username == *holder.username && !self.is_of_deleted_user(&session)) {
+        let session = self.inboxes.session_in_inbox(client_id).await.ok()?;
+        if session.is_some_and(|session| {
+            *session.username == *holder.username && !self.admission.is_of_deleted_user(&session)
+        }) {
             return Some(false);
         }
         // Also if it changes nothing: the background check may have been faster.
@@ -41,15 +42,10 @@ impl Broker {
     /// Deletes the client's inbox if it belongs to a deleted user. Claims and inboxes compare users only by name.
     pub(super) async fn delete_inbox_of_deleted_user(&self, client_id: &ClientId) -> Result<(), ConnectRefusal> {
         let unavailable = |_| ConnectRefusal::SessionsUnavailable;
-        let session = self.session_in_inbox(client_id).await.map_err(unavailable)?;
-        if let Some(session) = session.filter(|session| self.is_of_deleted_user(session)) {
-            self.delete_in_inbox(client_id, session.epoch).await.map_err(unavailable)?;
+        let session = self.inboxes.session_in_inbox(client_id).await.map_err(unavailable)?;
+        if let Some(session) = session.filter(|session| self.admission.is_of_deleted_user(session)) {
+            self.inboxes.delete_in_inbox(client_id, session.epoch).await.map_err(unavailable)?;
         }
         Ok(())
-    }
-
-    pub(crate) fn is_of_deleted_user(&self, session: &SessionView) -> bool {
-        let identity = SessionIdentity::from_bytes(&session.username, &session.identity);
-        identity.is_some_and(|identity| self.admission.is_deleted(&identity.account))
     }
 }

@@ -6,7 +6,6 @@ use std::collections::HashMap;
 
 /// The window that connects are counted in.
 const WINDOW_MS: u64 = 60_000;
-
 /// Client ids counted at most; beyond it those not counted yet pass, since a flood of different ids is no flapping.
 const COUNTED_MAX: usize = 100_000;
 

@@ -4,38 +4,27 @@
 //! Members of shared subscriptions are not notified: it is unknown which would have received the events. What does not belong
 //! here: why a queue has no room, and how feeds are read.
 
-use crate::{Broker, client_session::ClientSession, events::event, publish::backpressure::Slow, subscriptions::Wanted};
-use parking_lot::Mutex;
+use crate::{
+    client_session::backpressure::Slow, events::Events, session_events::event, subscriptions::matching::Wanted,
+};
 use rollcall_contracts::{EventsGap, MissingEvents, NodeDelivery};
 use rollcall_session::Delivery;
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
-/// Numbers of the sessions that missed events since they were last notified.
-#[derive(Debug, Default)]
-pub(crate) struct EventGaps(Mutex<BTreeSet<u64>>);
-
-impl Broker {
+impl Events {
     /// Reports a part of a feed that was not delivered on this node. Never waits.
     pub fn events_missing(&self, missing: MissingEvents) {
         let message = Arc::new(event(EventsGap::TOPIC, self.events_gap(Some(missing))));
-        self.deliver(&message, None, &NodeDelivery::plain(), &mut Slow::default());
+        self.delivery.deliver(&message, None, &NodeDelivery::plain(), &mut Slow::default());
     }
 
     fn events_gap(&self, missing: Option<MissingEvents>) -> String {
         EventsGap { node: &self.config.node_name, missing }.to_json()
     }
 
-    /// A message found no place in the queue of a session, or took that of others: was it an event?
-    pub(crate) fn note_missed(&self, session: &ClientSession, is_event: bool) {
-        // A client that is away knows that it was.
-        if is_event && session.is_held() {
-            self.event_gaps.0.lock().insert(session.number);
-        }
-    }
-
     /// Notifies sessions that missed events. Those whose queue is still full are retried next time.
     pub(crate) fn notify_missed(&self) {
-        let missed = std::mem::take(&mut *self.event_gaps.0.lock());
+        let missed = std::mem::take(&mut *self.delivery.missed_events.lock());
         if missed.is_empty() {
             return;
         }
@@ -45,7 +34,7 @@ impl Broker {
         for Wanted { session, qos, subscription_ids, .. } in wanted {
             if missed.contains(&session.number) {
                 let delivery = Delivery { subscription_ids, ..Delivery::new(message.clone(), qos, now) };
-                self.queue(&session, delivery, now, &mut Slow::default());
+                self.delivery.queue(&session, delivery, now, &mut Slow::default());
             }
         }
     }

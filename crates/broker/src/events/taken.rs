@@ -1,14 +1,13 @@
 //! Wills and events as an inbox group takes them from the feeds. Reading the feeds does not belong here.
 
-use crate::{Broker, events::event};
+use crate::{events::Events, session_events::event};
 use rollcall_contracts::{EventsGap, MissingEvents};
 use rollcall_inbox::{Publish, Recipients};
-use rollcall_routing::hash_of_client;
-use rollcall_types::{ClientId, InboxGroup, Message, QoS};
+use rollcall_types::{ClientId, InboxGroup};
 use std::sync::Arc;
 
-impl Broker {
-    /// Waits, within a bound, until [`Broker::event_recipients`] can be relied on; false if it cannot yet.
+impl Events {
+    /// Waits, within a bound, until [`Events::event_recipients`] can be relied on; false if it cannot yet.
     pub async fn knows_event_recipients(&self) -> bool {
         match self.peers.inbox_routes_pending() {
             Some(caught_up) => caught_up.await,
@@ -33,18 +32,10 @@ impl Broker {
     #[must_use]
     pub fn gap_to_take(&self, missing: MissingEvents) -> Publish {
         let json = EventsGap { node: &self.config.node_name, missing: Some(missing) }.to_json();
-        Broker::event_to_take(EventsGap::TOPIC, json, plain())
-    }
-
-    /// A will for plain subscribers.
-    #[must_use]
-    pub fn will_to_take(client_id: &ClientId, will: &Message) -> Publish {
-        // The id that `will_due` gives it: a session that moves into an inbox may get it both ways.
-        let id = if will.qos == QoS::ExactlyOnce { hash_of_client(client_id.as_str()).max(1) } else { 0 };
-        Publish { message: Arc::new(will.clone()), publisher: None, id, to: plain() }
+        Self::event_to_take(EventsGap::TOPIC, json, plain())
     }
 }
 
-fn plain() -> Recipients {
+pub(crate) fn plain() -> Recipients {
     Recipients { plain: true, ..Recipients::default() }
 }

@@ -25,25 +25,25 @@
 //! the session whole: here, without a connection.
 
 use crate::{
-    Broker,
-    client_session::{ClientSession, Copied, Served},
-    connect::registry::ConnectLock,
+    client_session::{ClientSession, Served, moving::Copied},
+    connection::registry::ConnectLock,
     handover::{
-        locate::{ANSWER_WITHIN, Answer, Found, Sought, ask, search},
-        wire::{Reply, Request},
+        Handover, Here,
+        locate::{Found, Sought, search},
     },
     metrics::DropReason,
-    sessions::{SessionRequest, store::SessionsUnavailable},
+    peers::{
+        ANSWER_WITHIN, Answer, ask,
+        wire::{Reply, Request},
+    },
+    sessions::{SessionRequest, Sessions, store::SessionsUnavailable},
 };
 use futures_util::future::join_all;
 use rollcall_contracts::{ClaimGranted, EVENTS_ROOT, SessionLinks};
 use rollcall_routing::split_shared;
 use rollcall_session::ConnectRefusal;
-use rollcall_types::{BootTime, ClientId, DisconnectReason, Epoch, FeedPosition, NodeId, PartitionId};
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use rollcall_types::{BootTime, Epoch, FeedPosition, NodeId, PartitionId};
+use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
 /// Longest time for all steps together.
@@ -63,47 +63,18 @@ const CONFIRMED_WITHIN: Duration = Duration::from_millis(250);
 const CONFIRMED_TIMES: usize = 60;
 /// See [`CONFIRMED_TIMES`].
 const CONFIRM_PAUSE: Duration = Duration::from_millis(1000);
-/// With more handovers under way, no discard requests are sent.
-const HANDOVERS_MAX: usize = 4096;
-
-/// A session of this node that the client may go on with, unless another node has a later one.
-pub(crate) type Here = Option<(Arc<ClientSession>, Epoch)>;
-
-/// What was known of a client's session before its claim.
-#[derive(Clone)]
-pub(crate) struct Before {
-    /// The one of this node, with the epoch it was last served under.
-    pub(crate) here: Here,
-    /// Epoch of the last claim on record.
-    pub(crate) last: Option<Epoch>,
-    /// Whose record it is.
-    pub(crate) partition: PartitionId,
-}
-
-/// A claim that no connection holds yet: whoever gives up on it releases it.
-pub(crate) struct FreshClaim<'a> {
-    broker: &'a Broker,
-    client_id: ClientId,
-    epoch: Epoch,
-    entered: bool,
-}
 
 /// A session that collects messages; it ends unless it becomes the client's.
 struct Collecting {
-    broker: Arc<Broker>,
+    sessions: Arc<Sessions>,
     session: Arc<ClientSession>,
     complete: bool,
 }
 
-impl Broker {
-    /// There are nodes that might have a session.
-    pub(crate) fn has_others(&self) -> bool {
-        self.session_links.as_ref().is_some_and(|links| !links.others().is_empty())
-    }
-
+impl Handover {
     /// Finds the client's session, which was not last served here under the last claim, and brings it here if another node
     /// has it. The turn comes back with it.
-    pub(crate) async fn fetch_session(
+    pub(super) async fn fetch_session(
         self: &Arc<Self>,
         session_request: &SessionRequest,
         here: Here,
@@ -119,10 +90,10 @@ impl Broker {
             partition,
             to: granted.epoch,
         };
-        let broker = self.clone();
-        let arriving = self.arriving(&sought.client_id, granted.epoch);
-        let steps = self.handovers.spawn(async move {
-            let brought = timeout(SESSION_HANDOVER, broker.find_or_bring(here, &sought)).await;
+        let this = self.clone();
+        let arriving = self.claims.arriving(&sought.client_id, granted.epoch);
+        let steps = self.session_tasks.spawn(async move {
+            let brought = timeout(SESSION_HANDOVER, this.find_or_bring(here, &sought)).await;
             if brought.is_err() {
                 tracing::debug!(client_id = %sought.client_id, "a session did not come from its node in time");
             }
@@ -134,17 +105,6 @@ impl Broker {
         Ok((turn, session))
     }
 
-    /// The client begins anew: the session of the connection it displaced elsewhere is over. One that waited there without
-    /// a connection is out of date, and ends with its time.
-    pub(crate) fn discard_elsewhere(&self, client_id: &ClientId, granted: &ClaimGranted) {
-        let (Some(links), Some(displaced)) = (self.session_links.clone(), granted.displaced) else { return };
-        if self.handovers.len() >= HANDOVERS_MAX || !links.others().contains(&displaced.owner.node) {
-            return;
-        }
-        let request = Request::Discard { client_id: client_id.as_str().to_owned(), epoch: displaced.epoch };
-        self.handovers.spawn(async move { ask(&*links, displaced.owner.node, &request, ANSWER_WITHIN).await });
-    }
-
     async fn find_or_bring(
         self: &Arc<Self>,
         here: Here,
@@ -152,12 +112,12 @@ impl Broker {
     ) -> Result<Option<Arc<ClientSession>>, SessionsUnavailable> {
         let mut own = None;
         if let Some((session, served_under)) = here {
-            if !self.knows_claim(sought.partition, &sought.client_id, sought.last).await {
+            if !self.claims.knows_claim(sought.partition, &sought.client_id, sought.last).await {
                 return Err(SessionsUnavailable);
             }
             own = session.belongs_to(self.wanted(sought.last, sought.to)).then_some((session, served_under));
         }
-        let elsewhere = match self.session_links.as_ref() {
+        let elsewhere = match self.peer_client.links.as_ref() {
             Some(links) => search(&**links, sought).await?.map(|found| (links, found)),
             None => None,
         };
@@ -175,9 +135,9 @@ impl Broker {
         sought: &Sought,
     ) -> Result<Option<Arc<ClientSession>>, SessionsUnavailable> {
         let incarnation = self.lease.serving().ok_or(SessionsUnavailable)?;
-        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let number = self.registry.next_number();
         let session = Arc::new(ClientSession::new(number, sought.client_id.clone(), sought.username.clone()));
-        let mut collecting = Collecting { broker: self.clone(), session: session.clone(), complete: false };
+        let mut collecting = Collecting { sessions: self.sessions.clone(), session: session.clone(), complete: false };
         let Found { node, epoch, subscriptions } = found;
         let wants_events = subscriptions.iter().any(|one| is_of_events(&one.filter));
         self.subscriptions.add_moved(&session, subscriptions);
@@ -188,7 +148,7 @@ impl Broker {
         let copied = copy(&**links, node, epoch, events.unwrap_or_default(), sought).await?;
         let Some(copied) = copied else { return Ok(None) };
         let served = Served { epoch: sought.to, incarnation };
-        let (until, left_out) = session.move_in(copied, served, self.queue_limits(), self.lease.now());
+        let (until, left_out) = session.move_in(copied, served, self.config.queue_limits(), self.lease.now());
         (0..left_out).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
         let is_kept = self.put_away_here(&session, until);
         self.confirm(links.clone(), node, sought).await;
@@ -196,17 +156,17 @@ impl Broker {
             return Ok(None);
         }
         collecting.complete = true;
-        self.count_subscriptions();
+        self.limits.count_subscriptions();
         Ok(Some(session))
     }
 
     /// The session waits here for its connection; any other that the client has here is out of date.
     fn put_away_here(&self, session: &Arc<ClientSession>, until: BootTime) -> bool {
         let place = session.place.lock();
-        let is_kept = self.put_away(session, until);
+        let is_kept = self.sessions.put_away(session, until);
         drop(place);
         if is_kept && let Some(earlier) = self.registry.session(&session.client_id) {
-            self.end_session(&earlier);
+            self.sessions.end_session(&earlier);
         }
         is_kept
     }
@@ -223,9 +183,9 @@ impl Broker {
     }
 
     /// Lets the old node forget the session. Retries until it acknowledges or is retired; the CONNECT waits only briefly.
-    async fn confirm(&self, links: Arc<dyn SessionLinks>, node: NodeId, sought: &Sought) {
+    pub(super) async fn confirm(&self, links: Arc<dyn SessionLinks>, node: NodeId, sought: &Sought) {
         let request = Request::Confirm { client_id: sought.client_id.as_str().to_owned(), to: sought.to };
-        let confirming = self.handovers.spawn(async move {
+        let confirming = self.session_tasks.spawn(async move {
             for _ in 0..CONFIRMED_TIMES {
                 let answer = ask(&*links, node, &request, ANSWER_WITHIN).await;
                 if !matches!(answer, Answer::Silence) || !links.others().contains(&node) {
@@ -287,29 +247,10 @@ pub(crate) async fn flush_all(links: &dyn SessionLinks, node: NodeId) -> Result<
     Err(SessionsUnavailable)
 }
 
-impl<'a> FreshClaim<'a> {
-    pub(crate) fn new(broker: &'a Broker, client_id: ClientId, epoch: Epoch) -> Self {
-        FreshClaim { broker, client_id, epoch, entered: false }
-    }
-
-    /// A connection holds it from now on.
-    pub(crate) fn entered(mut self) {
-        self.entered = true;
-    }
-}
-
-impl Drop for FreshClaim<'_> {
-    fn drop(&mut self) {
-        if !self.entered {
-            drop(self.broker.store.release(self.client_id.clone(), self.epoch, DisconnectReason::ConnectionLost));
-        }
-    }
-}
-
 impl Drop for Collecting {
     fn drop(&mut self) {
         if !self.complete {
-            self.broker.end_session(&self.session);
+            self.sessions.end_session(&self.session);
         }
     }
 }

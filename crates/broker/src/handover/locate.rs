@@ -2,19 +2,17 @@
 //! `fetch.rs`.
 
 use crate::{
-    Broker,
-    client_session::Wanted,
-    handover::wire::{MovedSubscription, Reply, Request, Seek, decode, encode},
+    peers::{
+        ANSWER_WITHIN, Answer, ask,
+        wire::{MovedSubscription, Reply, Request, Seek},
+    },
     sessions::store::SessionsUnavailable,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use rollcall_contracts::{CallError, SessionLinks};
+use rollcall_contracts::SessionLinks;
 use rollcall_types::{ClientId, Epoch, NodeId, PartitionId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
-
-/// Longest wait for one answer about the session.
-pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
 
 /// Longest time for finding out who has the session: a node that says nothing is asked again until then.
 const FOUND_WITHIN: Duration = Duration::from_millis(2500);
@@ -42,15 +40,6 @@ pub(crate) struct Found {
     /// Epoch it was last served under.
     pub(crate) epoch: Epoch,
     pub(crate) subscriptions: Vec<MovedSubscription>,
-}
-
-/// What a node says.
-pub(crate) enum Answer {
-    Said(Reply),
-    /// It does not know what it is asked, or has only just started.
-    Refused,
-    /// Whether it heard the question is not known.
-    Silence,
 }
 
 /// What one node has.
@@ -108,43 +97,5 @@ async fn look(links: &dyn SessionLinks, node: NodeId, sought: &Sought) -> Has {
         Answer::Said(Reply::Unavailable) => Has::Unavailable,
         Answer::Said(_) | Answer::Refused => Has::Nothing,
         Answer::Silence => Has::Silence,
-    }
-}
-
-/// Asks the broker of another node.
-pub(crate) async fn ask(links: &dyn SessionLinks, node: NodeId, request: &Request, within: Duration) -> Answer {
-    let Ok(request) = encode(request) else { return Answer::Refused };
-    let answer = match links.ask(node, request, within).await {
-        Ok(answer) => decode(&answer),
-        Err(CallError::Refused(why)) => Err(why),
-        Err(error) => {
-            tracing::debug!(%node, %error, "a node said nothing of a session");
-            return Answer::Silence;
-        }
-    };
-    answer.map_or_else(
-        |why| {
-            tracing::debug!(%node, %why, "a node does not answer a question about a session");
-            Answer::Refused
-        },
-        Answer::Said,
-    )
-}
-
-impl Broker {
-    /// What a session must be to go on under the claim `to`, where `last` was the last one on record.
-    pub(crate) fn wanted(&self, last: Epoch, to: Epoch) -> Wanted {
-        Wanted { last, before: to, serving: self.lease.serving() }
-    }
-
-    /// Before anything is claimed: a node that cannot be asked may have the client's session, and none of the others has it.
-    /// A claim would report the client online, and then offline again.
-    pub(crate) async fn may_be_out_of_reach(&self, client_id: &ClientId) -> bool {
-        let Some(links) = self.session_links.as_ref() else { return false };
-        if links.others().into_iter().all(|node| links.is_reached(node)) {
-            return false;
-        }
-        let answers = self.ask_all(&Request::Held { client_id: client_id.as_str().to_owned() }).await;
-        !answers.iter().any(|(_, reply)| matches!(reply, Some(Reply::Held { .. })))
     }
 }

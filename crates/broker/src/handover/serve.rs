@@ -1,15 +1,17 @@
 //! A session moves away: what the broker that has it answers to the one that its client connected to.
 
 use crate::{
-    Broker,
-    client_session::{ClientSession, Copied, NotCopied, Wanted},
-    handover::wire::{Done, Reply, Request, Seek, decode, encode, encode_session},
+    client_session::{
+        ClientSession,
+        moving::{Copied, NotCopied, Wanted},
+    },
+    handover::Handover,
     metrics::DropReason,
+    peers::wire::{Done, Reply, Seek, encode, encode_session, named},
 };
 use bytes::Bytes;
-use rollcall_contracts::ControlError;
 use rollcall_session::Order;
-use rollcall_types::{ClientId, Epoch, FeedPosition, PartitionId};
+use rollcall_types::{Epoch, FeedPosition, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,68 +22,26 @@ const EVENTS_WITHIN: Duration = Duration::from_millis(750);
 /// Pause before verdicts are looked for again.
 const PAUSE: Duration = Duration::from_millis(10);
 
-fn named(client_id: &str) -> Result<ClientId, String> {
-    ClientId::new(client_id).map_err(|error| error.to_string())
-}
-
-fn done(result: Result<bool, ControlError>) -> Result<Bytes, String> {
-    encode(&Reply::Done(result.into()))
-}
-
-impl Broker {
-    /// Answers the broker of another node about a session that moves.
-    ///
-    /// # Errors
-    /// A sentence, when the request cannot be read.
-    pub async fn answer_handover(self: &Arc<Self>, request: &[u8]) -> Result<Bytes, String> {
-        match decode(request)? {
-            Request::Reserved0 | Request::Reserved2 => Err("unsupported session request".to_owned()),
-            Request::Flush { to } => {
-                if let Some(links) = self.session_links.as_ref() {
-                    links.flush(to).await;
-                }
-                encode(&Reply::Flushed)
-            }
-            Request::FlushInboxWrites => {
-                self.flush_inbox_writes().await;
-                encode(&Reply::Flushed)
-            }
-            Request::Discard { client_id, epoch } => {
-                let client_id = named(&client_id)?;
-                // One that cannot be found now is out of date, and ends with its time.
-                let session = self.held_or_kept(&client_id).await.unwrap_or_default();
-                let wanted = self.wanted_under(epoch);
-                if let Some(session) = session.filter(|session| self.take_from_connection(session, wanted)) {
-                    self.end_session(&session);
-                }
-                encode(&Reply::None)
-            }
-            Request::Held { client_id } => encode(&self.held_for_peer(&named(&client_id)?).await),
-            Request::Subscribe { client_id, epoch, wanted } => {
-                done(self.subscribe_here(&named(&client_id)?, epoch, wanted).await)
-            }
-            Request::Unsubscribe { client_id, epoch, filter } => {
-                done(self.unsubscribe_here(&named(&client_id)?, epoch, &filter).await)
-            }
-            Request::Interests { prefix, after, most, with_members } => {
-                let (interests, more) = self.interests_here(&prefix, &after, most, with_members);
-                encode(&Reply::Interests { interests, more })
-            }
-            Request::Refusals { text, most } => encode(&Reply::Refusals(self.refusals_here(&text, most))),
-            Request::Seek(seek) => encode(&self.seek(seek).await?),
-            Request::Copy { client_id, epoch, to, events } => self.copy_session(&client_id, (epoch, to), &events).await,
-            Request::Confirm { client_id, to } => self.confirm_moved(&client_id, to).await,
-            Request::End { client_id, up_to } => done(self.end_session_here(&named(&client_id)?, up_to).await),
+impl Handover {
+    /// Ends a session whose client made a clean start on another node.
+    pub(crate) async fn discard_session(&self, client_id: &str, epoch: Epoch) -> Result<Bytes, String> {
+        let client_id = named(client_id)?;
+        // One that cannot be found now is out of date, and ends with its time.
+        let session = self.sessions.held_or_kept(&client_id).await.unwrap_or_default();
+        let wanted = self.wanted_under(epoch);
+        if let Some(session) = session.filter(|session| self.take_from_connection(session, wanted)) {
+            self.sessions.end_session(&session);
         }
+        encode(&Reply::None)
     }
 
-    async fn seek(&self, seek: Seek) -> Result<Reply, String> {
+    pub(crate) async fn seek(&self, seek: Seek) -> Result<Reply, String> {
         let Seek { client_id, username, partition, last, to } = seek;
         let client_id = named(&client_id)?;
-        if !self.knows_claim(partition, &client_id, last).await {
+        if !self.claims.knows_claim(partition, &client_id, last).await {
             return Ok(Reply::Unavailable);
         }
-        let Ok(session) = self.held_or_kept(&client_id).await else { return Ok(Reply::Unavailable) };
+        let Ok(session) = self.sessions.held_or_kept(&client_id).await else { return Ok(Reply::Unavailable) };
         let session = session.filter(|session| *session.username == *username);
         Ok(match session.filter(|session| self.take_from_connection(session, self.wanted(last, to))) {
             Some(session) => Reply::Held { epoch: session.epoch(), subscriptions: self.subscriptions.of(&session) },
@@ -89,14 +49,9 @@ impl Broker {
         })
     }
 
-    /// What was last served under exactly this epoch, or left behind by it.
-    pub(crate) fn wanted_under(&self, epoch: Epoch) -> Wanted {
-        self.wanted(epoch, Epoch(epoch.0.saturating_add(1)))
-    }
-
     /// Its connection, if there is one, leaves: a later claim stands. False when the session is not the one that is wanted, or
     /// ends with its connection.
-    pub(crate) fn take_from_connection(&self, session: &Arc<ClientSession>, wanted: Wanted) -> bool {
+    pub(super) fn take_from_connection(&self, session: &Arc<ClientSession>, wanted: Wanted) -> bool {
         let place = session.place.lock();
         let Some(left) = session.leave_holder(wanted, self.lease.now()) else { return false };
         let epoch = session.epoch();
@@ -107,7 +62,7 @@ impl Broker {
         }
         if let Some(until) = left {
             // One that is not kept moves all the same, within the next moments: it can still be found here.
-            self.put_away(session, until);
+            self.sessions.put_away(session, until);
         }
         drop(place);
         if left.is_some() {
@@ -117,43 +72,44 @@ impl Broker {
     }
 
     /// What is in the session, which stays here until the other node confirms that it has it.
-    async fn copy_session(
+    pub(crate) async fn copy_session(
         &self,
         client_id: &str,
         (epoch, to): (Epoch, Epoch),
         events: &[(PartitionId, FeedPosition)],
     ) -> Result<Bytes, String> {
         let client_id = named(client_id)?;
-        let Ok(session) = self.held_or_kept(&client_id).await else { return encode(&Reply::Unavailable) };
+        let Ok(session) = self.sessions.held_or_kept(&client_id).await else { return encode(&Reply::Unavailable) };
         let Some(session) = session else { return encode(&Reply::None) };
         if let Some(progress) = self.event_progress.as_ref().filter(|_| !events.is_empty())
             && timeout(EVENTS_WITHIN, progress.wait_delivered(events)).await.is_err()
         {
             tracing::warn!("a session moves before all events are told here; its client sees it by prev_epoch");
         }
-        let copied = self.settled(&session, || session.copy(epoch, to, self.queue_limits(), self.lease.now())).await;
+        let copied =
+            self.settled(&session, || session.copy(epoch, to, self.config.queue_limits(), self.lease.now())).await;
         self.encode_copied(copied)
     }
 
     /// The session goes on elsewhere.
-    async fn confirm_moved(&self, client_id: &str, to: Epoch) -> Result<Bytes, String> {
+    pub(crate) async fn confirm_moved(&self, client_id: &str, to: Epoch) -> Result<Bytes, String> {
         let client_id = named(client_id)?;
-        let Ok(session) = self.held_or_kept(&client_id).await else { return encode(&Reply::Unavailable) };
+        let Ok(session) = self.sessions.held_or_kept(&client_id).await else { return encode(&Reply::Unavailable) };
         let Some((session, orphans)) =
             session.and_then(|session| session.confirm(to).map(|orphans| (session, orphans)))
         else {
             return encode(&Reply::None);
         };
-        self.forget_session(&session);
+        self.sessions.forget_session(&session);
         self.moved_away.notify_waiters();
-        self.count_subscriptions();
-        self.deliver_again(orphans);
+        self.limits.count_subscriptions();
+        self.shared.deliver_again(orphans);
         encode(&Reply::Done(Done::Yes { changed: true }))
     }
 
     /// Waits, not for long, for the verdicts of what the client published last. What is copied counts only while this node
     /// holds its lease: once it is counted out, the others acknowledge messages that never came here.
-    pub(crate) async fn settled(
+    pub(super) async fn settled(
         &self,
         session: &ClientSession,
         copy: impl Fn() -> Result<Copied, NotCopied>,

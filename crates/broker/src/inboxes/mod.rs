@@ -1,86 +1,74 @@
-//! Persistent sessions, whose subscriptions and messages of QoS 1 and 2 stand in the logs of the inbox groups.
-//!
-//! A CONNECT attaches to its inbox (`attach.rs`). Publishers write (`write.rs`), and each group has tasks that read and report
-//! for all connections of this node (`read.rs`). Messages of QoS 0 go straight to the connection, as for any session.
+//! The inbox groups as the broker uses them. They store the subscriptions and the QoS 1 and 2 messages of persistent sessions.
+//! QoS 0 messages go directly to the connection, as for any session.
 
-pub(crate) mod attach;
-mod barriers;
-mod ended_shares;
-pub(crate) mod import;
-pub(crate) mod link;
-mod path_change;
-mod pressure;
-pub(crate) mod read;
-pub(crate) mod subscribe;
-mod transfers;
-pub(crate) mod upkeep;
+pub(crate) mod pressure;
+pub(crate) mod queries;
+pub(crate) mod readers;
 pub(crate) mod write;
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use crate::{
+    client_session::inbox_link::GroupLink, inboxes::readers::Readers, resources::Resources,
+    session_events::SessionEvents, subscriptions::Subscriptions,
+};
+use rollcall_contracts::{InboxLog, LeaseGate};
+use rollcall_inbox::Counts;
+use rollcall_types::{InboxGroup, Message};
+use std::{collections::BTreeMap, sync::Arc};
 
-use parking_lot::Mutex;
-use rollcall_contracts::InboxLog;
-use rollcall_inbox::Attachment;
-use rollcall_types::{ClientId, InboxGroup};
-use tokio::sync::Notify;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
-
-use crate::Broker;
-use crate::client_session::ClientSession;
-use link::GroupLink;
-use pressure::PressureProbe;
-
-/// The inbox groups, and who of this node is attached to them.
+/// This node's access to the inbox groups.
 pub(crate) struct Inboxes {
-    log: Option<Arc<dyn InboxLog>>,
-    groups: BTreeMap<InboxGroup, Arc<Readers>>,
-    /// Clients whose last connection here has not proposed its detach yet.
-    detaching: Arc<Mutex<HashMap<ClientId, CancellationToken>>>,
-}
-
-/// The connections of this node in one group.
-struct Readers {
-    link: Arc<GroupLink>,
-    sessions: Mutex<BTreeMap<Attachment, Arc<ClientSession>>>,
-    one_came: Notify,
-    probe: PressureProbe,
+    lease: Arc<dyn LeaseGate>,
+    subscriptions: Arc<Subscriptions>,
+    session_events: Arc<SessionEvents>,
+    pub(crate) log: Option<Arc<dyn InboxLog>>,
+    pub(crate) groups: BTreeMap<InboxGroup, Arc<Readers>>,
 }
 
 impl Inboxes {
-    pub(crate) fn new(log: Option<Arc<dyn InboxLog>>) -> Self {
-        let links = log.iter().flat_map(|log| log.groups().into_iter().map(|id| GroupLink::new(id, log.clone())));
-        let readers = |link| Readers {
-            link: Arc::new(link),
-            sessions: Mutex::default(),
-            one_came: Notify::new(),
-            probe: PressureProbe::default(),
-        };
-        let groups = links.map(|link| (link.id, Arc::new(readers(link)))).collect();
-        Inboxes { log, groups, detaching: Arc::default() }
+    pub(crate) fn new(
+        resources: &Resources,
+        session_events: &Arc<SessionEvents>,
+        inbox_log: Option<Arc<dyn InboxLog>>,
+    ) -> Arc<Self> {
+        let links = inbox_log.iter().flat_map(|log| log.groups().into_iter().map(|id| GroupLink::new(id, log.clone())));
+        let groups = links.map(|link| (link.id, Arc::new(Readers::new(link)))).collect();
+        Arc::new(Inboxes {
+            lease: resources.lease.clone(),
+            subscriptions: resources.subscriptions.clone(),
+            session_events: session_events.clone(),
+            log: inbox_log,
+            groups,
+        })
     }
-}
 
-impl Readers {
-    fn find(&self, attachments: &[Attachment]) -> Vec<Arc<ClientSession>> {
-        let sessions = self.sessions.lock();
-        attachments.iter().filter_map(|attachment| sessions.get(attachment).cloned()).collect()
-    }
-}
-
-impl Broker {
     /// `None` until the cluster has founded its inbox groups.
     pub(crate) fn inbox_log(&self) -> Option<&Arc<dyn InboxLog>> {
-        self.inboxes.log.as_ref().filter(|log| log.is_founded())
+        self.log.as_ref().filter(|log| log.is_founded())
     }
 
-    /// Reads inboxes for this node's connections and keeps the groups that it leads in order, for as long as it is polled.
-    pub async fn serve_inboxes(self: Arc<Self>) {
-        let mut tasks = JoinSet::new();
-        for readers in self.inboxes.groups.values() {
-            tasks.spawn(self.clone().serve_readers(readers.clone()));
-        }
-        self.keep_up_inboxes().await;
+    /// Of the groups that this node leads.
+    pub(crate) fn sessions_away(&self) -> usize {
+        self.sum_of_led_groups(|counts| counts.sessions_away)
     }
+
+    pub(crate) fn subscriptions_away(&self) -> usize {
+        self.sum_of_led_groups(|counts| counts.subscriptions_away)
+    }
+
+    fn sum_of_led_groups(&self, count: fn(Counts) -> u64) -> usize {
+        let Some(log) = self.inbox_log() else { return 0 };
+        let mut sum = 0;
+        for group in log.groups() {
+            log.look_if_leader(group, &mut |state, _| sum += count(state.counts()));
+        }
+        usize::try_from(sum).unwrap_or(usize::MAX)
+    }
+}
+
+/// The message with what is left of its expiry, for another entry of a log.
+pub(crate) fn expiring_in(mut message: Arc<Message>, ms: Option<u64>) -> Arc<Message> {
+    if let Some(ms) = ms {
+        Arc::make_mut(&mut message).properties.expiry_s = u32::try_from(ms.div_ceil(1000)).ok();
+    }
+    message
 }

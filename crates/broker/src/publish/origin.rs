@@ -1,13 +1,10 @@
 //! Whose message it is, as far as that matters once it is admitted.
 
-use std::num::NonZeroU16;
-use std::sync::Arc;
-
+use crate::connection::Connection;
 use rollcall_routing::hash_of_client;
 use rollcall_session::Receipt;
 use rollcall_types::{ClientId, Epoch, Incarnation};
-
-use crate::Connection;
+use std::{num::NonZeroU16, sync::Arc};
 
 /// A publisher.
 pub(crate) trait Origin: Clone + Send + Sync + 'static {

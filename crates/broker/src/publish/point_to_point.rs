@@ -1,38 +1,48 @@
 //! `{first}/p2p/{client id}`: a message that one client gets wherever it is, with no subscription. Its owner is looked up in
 //! the presence store, and the message goes straight to that node. Whoever is subscribed to the topic gets it as any other.
 
-use crate::{Broker, Connection, metrics::DropReason, publish::backpressure::Slow};
-use rollcall_contracts::CallError;
+use crate::{
+    client_session::backpressure::Slow,
+    connection::{Connection, registry::Registry},
+    delivery::LocalDelivery,
+    metrics::{DropReason, Metrics},
+    resources::Resources,
+};
+use rollcall_contracts::{CallError, LeaseGate, OwnerLinks, PresenceStore};
 use rollcall_session::{Delivery, PublishVerdict};
 use rollcall_types::{ClientId, Epoch, Message};
 use std::sync::Arc;
 
 /// The level that marks such a topic.
 const MARK: &str = "p2p";
-
 /// So many messages of other nodes a connection knows again, should they be sent once more because the answer was lost.
 const NUMBERS_KEPT: usize = 64;
 
-/// The client that a topic names, if it is one for a single client. The client id is everything behind the mark, slashes
-/// included.
-pub(crate) fn target(topic: &str) -> Option<&str> {
-    let (first, rest) = topic.split_once('/')?;
-    let (mark, client) = rest.split_once('/')?;
-    (mark == MARK && !first.is_empty() && !first.starts_with('$') && !client.is_empty()).then_some(client)
+/// Sends a message to one client, on any node.
+pub struct PointToPoint {
+    metrics: Arc<Metrics>,
+    store: Arc<dyn PresenceStore>,
+    lease: Arc<dyn LeaseGate>,
+    owners: Option<Arc<dyn OwnerLinks>>,
+    registry: Arc<Registry>,
+    delivery: Arc<LocalDelivery>,
 }
 
-/// Waits for the commit of a message that went to the connection's inbox.
-async fn is_kept(connection: &Connection, message: &Message) -> bool {
-    match connection.session.reads_from_inbox(message.qos).then(|| connection.committed()).flatten() {
-        Some(committed) => committed.await,
-        None => true,
+impl PointToPoint {
+    pub(crate) fn new(resources: &Resources, delivery: &Arc<LocalDelivery>) -> Arc<Self> {
+        Arc::new(PointToPoint {
+            metrics: resources.metrics.clone(),
+            store: resources.store.clone(),
+            lease: resources.lease.clone(),
+            owners: resources.owners.clone(),
+            registry: resources.registry.clone(),
+            delivery: delivery.clone(),
+        })
     }
-}
 
-impl Broker {
     /// Sends the message to the client's connection. A client that is not online, or goes at this moment, gets nothing.
     /// One on this node that is pressed is noted.
-    pub(crate) async fn send_to_client(&self, client: &str, message: &Arc<Message>, slow: &mut Slow) -> PublishVerdict {
+    pub(super) async fn send_to_client(&self, client: &str, message: &Arc<Message>, slow: &mut Slow) -> PublishVerdict {
         let Ok(client_id) = ClientId::new(client) else { return self.no_receiver() };
         let Ok(status) = self.store.status(client_id.clone()).await else { return self.unreachable() };
         let (true, Some(epoch)) = (status.online, status.epoch) else { return self.no_receiver() };
@@ -98,7 +108,7 @@ impl Broker {
 
     fn queue_to(&self, connection: &Connection, message: &Arc<Message>, slow: &mut Slow) -> bool {
         let now = self.lease.now();
-        self.queue(&connection.session, Delivery::new(message.clone(), message.qos, now), now, slow)
+        self.delivery.queue(&connection.session, Delivery::new(message.clone(), message.qos, now), now, slow)
     }
 
     fn no_receiver(&self) -> PublishVerdict {
@@ -115,6 +125,22 @@ impl Broker {
     fn in_doubt(&self) -> PublishVerdict {
         self.metrics.dropped(DropReason::NoReceiver);
         PublishVerdict::Failed
+    }
+}
+
+/// The client that a topic names, if it is one for a single client. The client id is everything behind the mark, slashes
+/// included.
+pub(crate) fn target(topic: &str) -> Option<&str> {
+    let (first, rest) = topic.split_once('/')?;
+    let (mark, client) = rest.split_once('/')?;
+    (mark == MARK && !first.is_empty() && !first.starts_with('$') && !client.is_empty()).then_some(client)
+}
+
+/// Waits for the commit of a message that went to the connection's inbox.
+async fn is_kept(connection: &Connection, message: &Message) -> bool {
+    match connection.session.reads_from_inbox(message.qos).then(|| connection.committed()).flatten() {
+        Some(committed) => committed.await,
+        None => true,
     }
 }
 

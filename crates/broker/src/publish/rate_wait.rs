@@ -3,8 +3,8 @@
 //! All that wait for the same rate stand in one line, and only the first of them asks the limiter: it gets what comes next,
 //! however many wait, and nobody asks in vain. What is not taken meanwhile is not lost, since a limiter saves up a little.
 
-use crate::{Broker, Connection};
-use rollcall_contracts::{QueryRefusal, Rated};
+use crate::{connection::Connection, publish::Publisher};
+use rollcall_contracts::QueryRefusal;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Mutex, time::sleep};
 
@@ -14,16 +14,9 @@ pub(crate) const NO_GRANT_RETRY_MS: u64 = 1_000;
 /// So often others may be quicker than the first in line, before its message goes all the same and is owed.
 const OVERTAKEN_MAX: u32 = 8;
 
-/// The lines of one node.
-#[derive(Default)]
-pub(crate) struct Lines {
-    messages: Mutex<()>,
-    unsubscribes: Mutex<()>,
-}
-
-impl Broker {
-    /// Waits until there is room for a message that [`Broker::publish`] refused with this wait, and takes it: the message
-    /// may then be handed on with [`Broker::publish_again`]. Whoever gives up waiting loses nothing.
+impl Publisher {
+    /// Waits until there is room for a message that [`Publisher::publish`] refused with this wait, and takes it: the message
+    /// may then be handed on with [`Publisher::publish_again`]. Whoever gives up waiting loses nothing.
     pub async fn room_to_publish(self: Arc<Self>, from: Arc<Connection>, retry_after_ms: u64) {
         let mut first_wait_ms = Some(retry_after_ms);
         loop {
@@ -37,20 +30,13 @@ impl Broker {
             }
         }
         let admission = &self.admission;
-        in_line(&self.lines.messages, first_wait_ms, || admission.charge(1), || admission.owe(1)).await;
-    }
-
-    /// The same for an UNSUBSCRIBE that [`Broker::unsubscribe`] refused, which then goes on with
-    /// [`Broker::unsubscribe_again`].
-    pub async fn room_to_unsubscribe(self: Arc<Self>, retry_after_ms: u64) {
-        let admit = || self.admission.admit(Rated::Unsubscribes);
-        in_line(&self.lines.unsubscribes, Some(retry_after_ms), admit, || {}).await;
+        in_line(&self.rate_waiters, first_wait_ms, || admission.charge(1), || admission.owe(1)).await;
     }
 }
 
 /// Waits for the head of the line, then until `charge` succeeds. If the line is empty, the caller's fresh retry delay is waited
 /// out first.
-async fn in_line(
+pub(crate) async fn in_line(
     line: &Mutex<()>,
     first_wait_ms: Option<u64>,
     charge: impl Fn() -> Result<(), QueryRefusal>,

@@ -1,14 +1,10 @@
 //! Retained messages of QoS 1 and 2 for a session with an inbox are copied into its group's log.
 
-use std::sync::Arc;
-use std::time::Duration;
-
+use crate::{client_session::Over, retained::delivery::RetainedRequest};
 use rollcall_inbox::{Operation, Outcome};
 use rollcall_types::Message;
+use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
-
-use crate::client_session::Over;
-use crate::retained::delivery::RetainedRequest;
 
 /// Messages of one operation.
 const COPIED_AT_ONCE: usize = 256;

@@ -5,9 +5,10 @@
 //! a newer one. Live messages do not wait longer than [`HELD_BACK_MAX`] for any of this.
 
 use crate::{
-    Broker, Connection,
-    client_session::{OfferedRetained, Over},
+    client_session::{Over, retained_first::OfferedRetained},
+    connection::Connection,
     metrics::DropReason,
+    retained::Retained,
 };
 use rollcall_contracts::{RetainedPage, RetainedPlace};
 use rollcall_session::Delivery;
@@ -94,54 +95,10 @@ struct Scheduler {
     resting: JoinSet<Box<RetainedRequest>>,
 }
 
-impl RetainedRequest {
-    pub(crate) fn new(
-        connection: Arc<Connection>,
-        permit: OwnedSemaphorePermit,
-        filter: String,
-        qos: QoS,
-        subscription_id: Option<NonZeroU32>,
-        next: RetainedPlace,
-    ) -> Self {
-        RetainedRequest {
-            connection,
-            filter,
-            qos,
-            subscription_id,
-            next,
-            asked: Instant::now(),
-            expects_live: None,
-            progress: Instant::now(),
-            pause: PAUSE,
-            _permit: permit,
-        }
-    }
-
-    fn progresses(&mut self) {
-        (self.progress, self.pause, self.expects_live) = (Instant::now(), PAUSE, None);
-    }
-
-    /// Whether a message that was kept so long ago is to be looked at again later, since it may come live. Whoever publishes
-    /// is answered, and the message handed on, a little after it is kept.
-    pub(super) fn expects_live(&mut self, kept_ago: Duration) -> bool {
-        let may_come = kept_ago < LIVE_WITHIN && kept_ago <= self.asked.elapsed() + ON_ITS_WAY;
-        // No longer either for a topic that is written all the time.
-        let expects = may_come && self.expects_live.get_or_insert_with(Instant::now).elapsed() < LIVE_WITHIN;
-        if expects {
-            self.pause = PAUSE;
-        }
-        expects
-    }
-
-    fn is_given_up(&self) -> bool {
-        self.progress.elapsed() >= GIVEN_UP_AFTER
-    }
-}
-
-impl Broker {
+impl Retained {
     /// Serves subscriptions with what is retained, for as long as it is polled. One caller at a time.
     pub async fn answer_retained(self: Arc<Self>) {
-        let Some(mut waiting) = self.retained.waiting.lock().take() else { return };
+        let Some(mut waiting) = self.waiting.lock().take() else { return };
         let mut scheduler = Scheduler::default();
         loop {
             while scheduler.reading.len() < AT_ONCE_MAX
@@ -213,12 +170,12 @@ impl Broker {
     /// Live messages of the session that has waited longest wait no more.
     fn release_first(&self, scheduler: &mut Scheduler, longest: Duration) {
         let Some((_, connection)) = scheduler.held_back.pop_front() else { return };
-        let dropped = connection.session.let_go_after(longest, self.queue_limits(), self.lease.now());
+        let dropped = connection.session.let_go_after(longest, self.config.queue_limits(), self.lease.now());
         (0..dropped).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
     }
 
     async fn serve_page(self: Arc<Self>, request: Box<RetainedRequest>) -> After {
-        let Some(store) = self.retained.store.as_ref() else { return After::Over(request) };
+        let Some(store) = self.store.as_ref() else { return After::Over(request) };
         let session = request.connection.session.clone();
         if self.is_cancelled(&request) {
             session.end_reading();
@@ -307,17 +264,17 @@ impl Broker {
             }
         }
         let (qos, now) = (request.qos.min(message.qos), self.lease.now());
-        if !self.charge_delivery(qos) {
+        if !self.delivery.charge_delivery(qos) {
             return Ok(true);
         }
         let session = &request.connection.session;
         let delivery = Delivery {
             retain: true,
             subscription_ids: request.subscription_id.into_iter().collect(),
-            kept: session.is_heavy().then(|| self.memory.weigh(message).keep()),
+            kept: session.is_heavy().then(|| self.delivery.memory.weigh(message).keep()),
             ..Delivery::new(message.clone(), qos, now)
         };
-        Ok(match session.deliver_retained(delivery, self.queue_limits(), now)? {
+        Ok(match session.deliver_retained(delivery, self.config.queue_limits(), now)? {
             OfferedRetained::Queued => {
                 self.metrics.sent(qos);
                 true
@@ -328,13 +285,14 @@ impl Broker {
     }
 
     /// The connection has lost its session, or the subscription was removed (MQTT-3.10.4-2).
-    fn is_cancelled(&self, RetainedRequest { connection, filter, .. }: &RetainedRequest) -> bool {
+    pub(crate) fn is_cancelled(&self, RetainedRequest { connection, filter, .. }: &RetainedRequest) -> bool {
         !connection.session.is_held_by(connection.number) || !self.subscriptions.contains(&connection.session, filter)
     }
 
-    fn has_room_for_retained(&self, request: &RetainedRequest) -> bool {
+    pub(crate) fn has_room_for_retained(&self, request: &RetainedRequest) -> bool {
         let session = &request.connection.session;
-        session.has_room_for_retained(self.queue_limits()) && !(session.is_heavy() && self.is_memory_full())
+        session.has_room_for_retained(self.config.queue_limits())
+            && !(session.is_heavy() && self.delivery.is_memory_full())
     }
 
     fn rest_or_give_up(&self, request: Box<RetainedRequest>) -> After {
@@ -354,6 +312,50 @@ impl Broker {
                 return request;
             }
         }
+    }
+}
+
+impl RetainedRequest {
+    pub(crate) fn new(
+        connection: Arc<Connection>,
+        permit: OwnedSemaphorePermit,
+        filter: String,
+        qos: QoS,
+        subscription_id: Option<NonZeroU32>,
+        next: RetainedPlace,
+    ) -> Self {
+        RetainedRequest {
+            connection,
+            filter,
+            qos,
+            subscription_id,
+            next,
+            asked: Instant::now(),
+            expects_live: None,
+            progress: Instant::now(),
+            pause: PAUSE,
+            _permit: permit,
+        }
+    }
+
+    fn progresses(&mut self) {
+        (self.progress, self.pause, self.expects_live) = (Instant::now(), PAUSE, None);
+    }
+
+    /// Whether a message that was kept so long ago is to be looked at again later, since it may come live. Whoever publishes
+    /// is answered, and the message handed on, a little after it is kept.
+    pub(super) fn expects_live(&mut self, kept_ago: Duration) -> bool {
+        let may_come = kept_ago < LIVE_WITHIN && kept_ago <= self.asked.elapsed() + ON_ITS_WAY;
+        // No longer either for a topic that is written all the time.
+        let expects = may_come && self.expects_live.get_or_insert_with(Instant::now).elapsed() < LIVE_WITHIN;
+        if expects {
+            self.pause = PAUSE;
+        }
+        expects
+    }
+
+    fn is_given_up(&self) -> bool {
+        self.progress.elapsed() >= GIVEN_UP_AFTER
     }
 }
 

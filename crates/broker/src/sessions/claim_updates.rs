@@ -4,8 +4,9 @@
 //!
 //! What does not belong here: who reads the feeds, and how a claim of this node ends.
 
-use crate::{Broker, client_session::ClientSession};
+use crate::{resources::Resources, sessions::Sessions};
 use parking_lot::Mutex;
+use rollcall_contracts::LeaseGate;
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_types::{ClientId, Epoch, PartitionId};
 use std::{
@@ -20,30 +21,38 @@ const CLAIM_SEEN_WITHIN: Duration = Duration::from_millis(1000);
 /// Pause before it is looked again.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// How far the feeds were read, and whose sessions are on their way here.
-#[derive(Debug, Default)]
-pub(crate) struct ClaimUpdates {
-    /// The last claim of each partition that had one since this node follows it.
-    last: Mutex<BTreeMap<PartitionId, Epoch>>,
-    /// The claims whose sessions are brought here: at most one of each client, each for a CONNECT under way.
-    arriving: Mutex<HashMap<ClientId, Epoch>>,
-}
-
 /// A session is on its way here, as long as this lives.
 pub(crate) struct Arriving {
-    broker: Arc<Broker>,
+    tracker: Arc<ClaimTracker>,
     client_id: ClientId,
 }
 
-impl ClaimUpdates {
+/// Tracks how far the feeds have delivered claims, and which sessions are being fetched.
+pub struct ClaimTracker {
+    lease: Arc<dyn LeaseGate>,
+    sessions: Arc<Sessions>,
+    /// The latest claim of each partition since this node began to follow its feed.
+    last: Mutex<BTreeMap<PartitionId, Epoch>>,
+    /// Claims whose sessions are being fetched; one per client at most.
+    arriving: Mutex<HashMap<ClientId, Epoch>>,
+}
+
+impl ClaimTracker {
+    pub(crate) fn new(resources: &Resources, sessions: &Arc<Sessions>) -> Arc<Self> {
+        Arc::new(ClaimTracker {
+            lease: resources.lease.clone(),
+            sessions: sessions.clone(),
+            last: Mutex::default(),
+            arriving: Mutex::default(),
+        })
+    }
+
     /// All there is to know of this claim is known here.
     fn is_settled(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
         self.last.lock().get(&partition).is_none_or(|last| *last >= epoch)
             && self.arriving.lock().get(client_id) != Some(&epoch)
     }
-}
 
-impl Broker {
     /// Handles a feed entry; only claims matter. Call in feed order. Never blocks.
     pub fn observe_claim(&self, partition: PartitionId, entry: &FeedEntry) {
         if entry.transition != Transition::Connected {
@@ -51,25 +60,21 @@ impl Broker {
         }
         if let Some(facts) = entry.facts.as_ref().filter(|facts| !facts.clean_start())
             && let (Some(after), Some(serving)) = (facts.prev_epoch(), self.lease.serving())
-            && let Some(session) = self.session_at_hand(&entry.client_id)
+            && let Some(session) = self.sessions.session_at_hand(&entry.client_id)
             && *session.username == *facts.username()
         {
             session.claimed(after, entry.epoch, serving);
         }
-        let mut last = self.claim_updates.last.lock();
+        let mut last = self.last.lock();
         let last = last.entry(partition).or_default();
         *last = entry.epoch.max(*last);
-    }
-
-    fn session_at_hand(&self, client_id: &ClientId) -> Option<Arc<ClientSession>> {
-        self.registry.session(client_id).or_else(|| self.sessions.at_hand(client_id).map(|kept| kept.0))
     }
 
     /// Waits, not for long, until this node knows what became of a claim: the feed has delivered it, and no session comes here
     /// for it any more. False when that takes too long.
     pub(crate) async fn knows_claim(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
         let until = Instant::now() + CLAIM_SEEN_WITHIN;
-        while !self.claim_updates.is_settled(partition, client_id, epoch) {
+        while !self.is_settled(partition, client_id, epoch) {
             if Instant::now() >= until {
                 return false;
             }
@@ -80,13 +85,13 @@ impl Broker {
 
     /// The client's session is brought here for this claim from now on.
     pub(crate) fn arriving(self: &Arc<Self>, client_id: &ClientId, epoch: Epoch) -> Arriving {
-        self.claim_updates.arriving.lock().insert(client_id.clone(), epoch);
-        Arriving { broker: self.clone(), client_id: client_id.clone() }
+        self.arriving.lock().insert(client_id.clone(), epoch);
+        Arriving { tracker: self.clone(), client_id: client_id.clone() }
     }
 }
 
 impl Drop for Arriving {
     fn drop(&mut self) {
-        self.broker.claim_updates.arriving.lock().remove(&self.client_id);
+        self.tracker.arriving.lock().remove(&self.client_id);
     }
 }

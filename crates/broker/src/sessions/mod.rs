@@ -2,27 +2,31 @@
 //! are kept meanwhile is `store.rs`.
 
 pub(crate) mod claim_updates;
-mod identity;
 pub(crate) mod in_memory;
+pub(crate) mod inbox;
 pub(crate) mod store;
 
 use crate::{
-    Broker, Connection,
     client_session::{AfterConnection, ClientSession, Served, SessionIdentity},
-    metrics::{DropReason, Metrics},
-    sessions::store::{DetachedSession, SessionsUnavailable},
+    connection::{Connection, registry::Registry},
+    delivery::shared::SharedDispatcher,
+    inboxes::Inboxes,
+    instance_limits::InstanceLimits,
+    resources::Resources,
+    session_events::SessionEvents,
+    sessions::store::{DetachedSession, SessionStore, SessionsUnavailable},
+    subscriptions::{Granted, Subscriptions},
 };
-use rollcall_contracts::Account;
+use parking_lot::Mutex;
+use rollcall_contracts::{Account, LeaseGate, SubscriptionChange};
+use rollcall_inbox::Operation;
 use rollcall_session::{ConnectRequest, LinkTerms};
 use rollcall_types::{BootTime, ClientId, Incarnation};
-use std::{
-    net::IpAddr,
-    sync::{Arc, atomic::Ordering},
-};
+use std::{collections::HashMap, net::IpAddr, sync::Arc};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Sessions that one sweep ends at most; the next one goes on.
 const SWEEP_MAX: usize = 10_000;
-
 /// Sessions that are ended before others get their turn.
 const ENDED_AT_ONCE: usize = 256;
 
@@ -36,19 +40,49 @@ pub(crate) struct SessionRequest {
     pub(crate) terms: LinkTerms,
 }
 
-impl SessionRequest {
-    pub(crate) fn of(request: &ConnectRequest, account: &Arc<Account>, source: IpAddr) -> Self {
-        SessionRequest {
-            client_id: request.client_id.clone(),
-            username: Arc::from(&*account.username),
-            identity: SessionIdentity { account: account.clone(), source },
-            clean_start: request.clean_start,
-            terms: request.link_terms(),
-        }
-    }
+/// Creates, resumes, stores and ends the sessions of this node.
+pub struct Sessions {
+    lease: Arc<dyn LeaseGate>,
+    registry: Arc<Registry>,
+    subscriptions: Arc<Subscriptions>,
+    session_tasks: TaskTracker,
+    session_events: Arc<SessionEvents>,
+    inboxes: Arc<Inboxes>,
+    limits: Arc<InstanceLimits>,
+    shared: Arc<SharedDispatcher>,
+    /// In-memory sessions without a connection.
+    pub(crate) detached: Arc<dyn SessionStore>,
+    /// Clients whose last connection has not proposed its detach yet.
+    detaching: Arc<Mutex<HashMap<ClientId, CancellationToken>>>,
 }
 
-impl Broker {
+impl Sessions {
+    pub(crate) fn new(
+        resources: &Resources,
+        session_events: &Arc<SessionEvents>,
+        inboxes: &Arc<Inboxes>,
+        limits: &Arc<InstanceLimits>,
+        shared: &Arc<SharedDispatcher>,
+        detached: Arc<dyn SessionStore>,
+    ) -> Arc<Self> {
+        Arc::new(Sessions {
+            lease: resources.lease.clone(),
+            registry: resources.registry.clone(),
+            subscriptions: resources.subscriptions.clone(),
+            session_tasks: resources.session_tasks.clone(),
+            session_events: session_events.clone(),
+            inboxes: inboxes.clone(),
+            limits: limits.clone(),
+            shared: shared.clone(),
+            detached,
+            detaching: Arc::default(),
+        })
+    }
+
+    fn session_at_hand(&self, client_id: &ClientId) -> Option<Arc<ClientSession>> {
+        self.registry.session(client_id).or_else(|| self.detached.at_hand(client_id).map(|kept| kept.0))
+    }
+
     /// The session of a client on this node, with a connection or without.
     pub(crate) async fn held_or_kept(
         &self,
@@ -56,7 +90,7 @@ impl Broker {
     ) -> Result<Option<Arc<ClientSession>>, SessionsUnavailable> {
         match self.registry.session(client_id) {
             Some(held) => Ok(Some(held)),
-            None => Ok(self.sessions.find(client_id).await?.map(|kept| kept.0)),
+            None => Ok(self.detached.find(client_id).await?.map(|kept| kept.0)),
         }
     }
 
@@ -76,12 +110,12 @@ impl Broker {
             session.set_identity(request.identity);
             return (session, true);
         }
-        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let number = self.registry.next_number();
         let session = Arc::new(ClientSession::new(number, request.client_id, request.username));
         session.attach(connection, served, request.terms, now);
         session.set_identity(request.identity);
         let held = self.registry.put_session(&session);
-        let kept = self.sessions.discard(&session.client_id).map(|kept| kept.0);
+        let kept = self.detached.discard(&session.client_id).map(|kept| kept.0);
         for earlier in held.into_iter().chain(kept) {
             self.end_session(&earlier);
         }
@@ -95,7 +129,7 @@ impl Broker {
             return false;
         }
         let other = self.registry.put_session(session).filter(|other| other.number != session.number);
-        self.sessions.remove(&DetachedSession(session.clone()));
+        self.detached.remove(&DetachedSession(session.clone()));
         drop(place);
         if let Some(other) = other {
             self.end_session(&other);
@@ -132,7 +166,7 @@ impl Broker {
     /// Nobody holds the session any more. False when it is not kept. To be called with its place locked, since a
     /// connection may take it at any time.
     pub(crate) fn put_away(&self, session: &Arc<ClientSession>, until: BootTime) -> bool {
-        let Ok(earlier) = self.sessions.keep(&DetachedSession(session.clone()), until) else { return false };
+        let Ok(earlier) = self.detached.keep(&DetachedSession(session.clone()), until) else { return false };
         self.registry.remove_session(session);
         if let Some(earlier) = earlier {
             self.end_session(&earlier.0);
@@ -147,14 +181,14 @@ impl Broker {
         }
         let orphans = session.end();
         let subscriptions = self.forget_session(session);
-        self.subscriptions_ended(session, subscriptions);
-        self.count_subscriptions();
-        self.deliver_again(orphans);
+        self.session_events.subscriptions_ended(session, subscriptions);
+        self.limits.count_subscriptions();
+        self.shared.deliver_again(orphans);
     }
 
     /// The session is over, or has moved. How many subscriptions it had.
     pub(crate) fn forget_session(&self, session: &Arc<ClientSession>) -> usize {
-        self.sessions.remove(&DetachedSession(session.clone()));
+        self.detached.remove(&DetachedSession(session.clone()));
         let subscriptions = self.subscriptions.remove_all(session);
         self.registry.remove_session(session);
         subscriptions
@@ -164,15 +198,15 @@ impl Broker {
     /// amount of work.
     pub fn sweep_sessions(&self) {
         let now = self.lease.now();
-        for DetachedSession(session) in self.sessions.take_due(now, SWEEP_MAX) {
+        for DetachedSession(session) in self.detached.take_due(now, SWEEP_MAX) {
             // One that was resumed just now is left alone.
             if let Some(orphans) = session.end_if_due(now) {
                 let subscriptions = self.subscriptions.remove_all(&session);
-                self.subscriptions_ended(&session, subscriptions);
-                self.deliver_again(orphans);
+                self.session_events.subscriptions_ended(&session, subscriptions);
+                self.shared.deliver_again(orphans);
             }
         }
-        self.count_subscriptions();
+        self.limits.count_subscriptions();
     }
 
     /// A serving term begins. Sessions that have waited here since an earlier one are over: while this node was counted out,
@@ -190,12 +224,44 @@ impl Broker {
     /// Sessions without a connection: in memory here, and in the inbox groups that this node leads.
     #[must_use]
     pub fn sessions_kept(&self) -> usize {
-        self.sessions.count() + self.sessions_away()
+        self.detached.count() + self.inboxes.sessions_away()
     }
 
-    pub(crate) fn count_expired(metrics: &Metrics, expired: usize) {
-        for _ in 0..expired {
-            metrics.dropped(DropReason::Expired);
+    /// Removes one subscription and reports it; false if there was none.
+    pub(crate) fn take_subscription(&self, connection: &Connection, filter: &str, user: &[(String, String)]) -> bool {
+        let removed = self.remove_from_table(connection, filter, user);
+        if let Some(link) = &connection.session.inbox {
+            drop(link.propose(Operation::Unsubscribe(link.attachment, vec![filter.to_owned()])));
+        }
+        removed.is_some()
+    }
+
+    pub(crate) fn remove_from_table(
+        &self,
+        connection: &Connection,
+        filter: &str,
+        user: &[(String, String)],
+    ) -> Option<Granted> {
+        let granted = self.subscriptions.remove(connection, filter)?;
+        self.session_events.subscription_changed(connection, SubscriptionChange::Unsubscribed, filter, granted, user);
+        Some(granted)
+    }
+
+    /// Client ids whose claim is held by a connection of this node.
+    #[must_use]
+    pub fn sessions_online(&self) -> usize {
+        self.registry.online()
+    }
+}
+
+impl SessionRequest {
+    pub(crate) fn of(request: &ConnectRequest, account: &Arc<Account>, source: IpAddr) -> Self {
+        SessionRequest {
+            client_id: request.client_id.clone(),
+            username: Arc::from(&*account.username),
+            identity: SessionIdentity { account: account.clone(), source },
+            clean_start: request.clean_start,
+            terms: request.link_terms(),
         }
     }
 }

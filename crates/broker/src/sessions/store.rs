@@ -3,7 +3,7 @@
 //!
 //! The broker knows of such a session through this trait alone. It stands here and not among the contracts since what is
 //! kept is a session of the broker as it lives: it goes on taking messages while it is away, and a store that writes them
-//! down does so behind the same five calls. A session that a connection holds is none of its business (`connect/registry.rs`).
+//! down does so behind the same five calls. A session that a connection holds is none of its business (`connection/registry.rs`).
 
 use crate::client_session::ClientSession;
 use async_trait::async_trait;

@@ -1,10 +1,12 @@
 //! Which sessions of this node want a message.
 
-use super::{
-    Subscriptions,
-    options::{InInbox, Options},
+use crate::{
+    client_session::ClientSession,
+    subscriptions::{
+        Subscriptions,
+        options::{InInbox, Options},
+    },
 };
-use crate::client_session::ClientSession;
 use rollcall_contracts::{EVENTS_ROOT, NodeDelivery, client_of_event};
 use rollcall_routing::Affinity;
 use rollcall_types::{Message, QoS};

@@ -1,18 +1,14 @@
 //! The subscriptions of this node's sessions. `matching.rs` finds those that want a message, and `subscribe.rs` answers
 //! clients.
 
-pub(crate) mod announce;
-pub(crate) mod interests;
-mod matching;
+pub(crate) mod matching;
 pub(crate) mod options;
 pub(crate) mod shared;
-pub(crate) mod shared_lag;
-pub(crate) mod subscribe;
 
 use crate::{
-    Connection,
     client_session::ClientSession,
-    handover::wire::MovedSubscription,
+    connection::Connection,
+    peers::wire::MovedSubscription,
     subscriptions::{
         options::{InInbox, Options},
         shared::{Groups, Joined},
@@ -29,8 +25,6 @@ use std::{
     num::NonZeroU32,
     sync::{Arc, atomic},
 };
-
-pub(crate) use matching::Wanted;
 
 /// Who wants what on this node.
 #[derive(Debug, Default)]

@@ -13,14 +13,14 @@ async fn a_connect_claims_and_its_end_releases_with_the_epoch_and_reason() {
     let world = World::default();
     let held = world.connect("a").await;
     assert!(held.connection().may_send());
-    assert_eq!(world.broker.sessions_online(), 1);
+    assert_eq!(world.broker.sessions.sessions_online(), 1);
     let asked = world.store.asked.lock().unwrap()[0].clone();
     assert_eq!((asked.client_id, asked.username.as_str(), asked.bind_account), (id("a"), "user0", true));
     assert_eq!((asked.peer.as_str(), asked.keep_alive_s), ("10.0.0.1:4711", 60));
     let epoch = held.connection().epoch();
     held.release(DisconnectReason::KeepaliveTimeout);
     assert_eq!(world.store.released(), vec![(epoch, DisconnectReason::KeepaliveTimeout)]);
-    assert_eq!(world.broker.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.sessions_online(), 0);
 }
 
 #[tokio::test]
@@ -59,7 +59,7 @@ async fn each_refusal_names_its_cause() {
     }
     world.lease.lose();
     assert_eq!(world.refused("a").await, ConnectRefusal::NotServing);
-    assert_eq!(world.broker.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.sessions_online(), 0);
     assert_eq!(world.store.released(), vec![], "nothing was granted, nothing is owed");
 }
 
@@ -133,7 +133,7 @@ async fn connects_that_displace_nobody_are_no_takeovers() {
 #[tokio::test]
 async fn a_will_that_may_not_be_published_keeps_its_client_out() {
     let world = World::default();
-    let refused = world.broker.connect(with_will("forbidden/x"), crate::world::peer()).await.unwrap_err();
+    let refused = world.broker.connector.connect(with_will("forbidden/x"), crate::world::peer()).await.unwrap_err();
     assert_eq!(refused, ConnectRefusal::NotAuthorized);
 }
 
@@ -146,7 +146,7 @@ fn with_will(topic: &str) -> ConnectRequest {
 async fn a_will_for_a_topic_of_the_brokers_own_is_left_out_and_its_client_comes_in() {
     for topic in ["$SYS/broker/connection/edge-1/state", "$events/x"] {
         let world = World::default();
-        drop(world.broker.connect(with_will(topic), crate::world::peer()).await.unwrap());
+        drop(world.broker.connector.connect(with_will(topic), crate::world::peer()).await.unwrap());
         assert_eq!(world.store.asked.lock().unwrap()[0].will, None, "{topic}");
     }
 }
@@ -163,7 +163,7 @@ async fn a_lease_lost_while_the_claim_waits_gives_nothing_but_the_close_and_a_re
     assert_eq!(refused, ConnectRefusal::LeaseLost);
     assert_eq!(refused.reason_code(), None, "not a word");
     assert_eq!(world.store.released(), vec![(Epoch(1), DisconnectReason::NodeLost)]);
-    assert_eq!(world.broker.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.sessions_online(), 0);
 }
 
 #[tokio::test]
@@ -248,7 +248,7 @@ async fn a_client_that_goes_away_while_its_claim_waits_gives_up_the_claim_and_th
     world.store.answer();
     let held = second.await.unwrap();
     assert_eq!(held.connection().epoch(), Epoch(2));
-    assert_eq!(world.broker.sessions_online(), 1);
+    assert_eq!(world.broker.sessions.sessions_online(), 1);
 }
 
 #[tokio::test]
@@ -284,11 +284,11 @@ async fn a_claim_ended_before_its_answer_arrives_is_no_connection() {
     let mut connecting = world.connecting("a");
     assert!(poll(&mut connecting).is_pending());
     // The feed runs ahead of the answer: another node took the id.
-    world.broker.claim_ended(&id("a"), Epoch(1), EndingKind::Takeover);
+    world.broker.connections.claim_ended(&id("a"), Epoch(1), EndingKind::Takeover);
     world.store.answer();
     assert_eq!(connecting.await.unwrap_err(), ConnectRefusal::Displaced);
     assert_eq!(world.store.released(), vec![], "its claim is over already");
-    assert_eq!(world.broker.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.sessions_online(), 0);
     // What was noted does not outlive the turn.
     let held = world.connect("a").await;
     assert!(held.connection().may_send());

@@ -26,7 +26,7 @@ impl SessionLinks for Straight {
 
     async fn ask(&self, node: NodeId, request: Bytes, _: Duration) -> Result<Bytes, CallError> {
         match &self.0[usize::try_from(node.0).unwrap()] {
-            Some(broker) => broker.answer_handover(&request).await.map_err(CallError::Refused),
+            Some(broker) => broker.peer_server.answer_handover(&request).await.map_err(CallError::Refused),
             None => Err(CallError::Unknown("no answer".to_owned())),
         }
     }
@@ -61,16 +61,16 @@ async fn subscriptions_are_seen_made_and_taken_on_the_node_that_is_asked() {
     let world = asked(Vec::new());
     let held = world.connect("c").await;
     let broker = world.broker.clone();
-    assert_eq!(broker.subscriptions_of(&id("c")).await, Ok(vec![]));
-    assert_eq!(broker.clone().subscribe_client(&id("c"), wanted("a/+")).await, Ok(true));
-    assert_eq!(broker.clone().subscribe_client(&id("c"), wanted("a/+")).await, Ok(false), "there already");
-    assert_eq!(broker.clone().subscribe_client(&id("c"), wanted("$share/g/b")).await, Ok(true));
-    assert_eq!(broker.subscriptions_of(&id("c")).await, Ok(vec![wanted("a/+"), wanted("$share/g/b")]));
-    broker.deliver_local(message_at("a/1", QoS::AtLeastOnce));
+    assert_eq!(broker.clients.subscriptions_of(&id("c")).await, Ok(vec![]));
+    assert_eq!(broker.clients.clone().subscribe_client(&id("c"), wanted("a/+")).await, Ok(true));
+    assert_eq!(broker.clients.clone().subscribe_client(&id("c"), wanted("a/+")).await, Ok(false), "there already");
+    assert_eq!(broker.clients.clone().subscribe_client(&id("c"), wanted("$share/g/b")).await, Ok(true));
+    assert_eq!(broker.clients.subscriptions_of(&id("c")).await, Ok(vec![wanted("a/+"), wanted("$share/g/b")]));
+    broker.delivery.deliver_local(message_at("a/1", QoS::AtLeastOnce));
     assert_eq!(topics(held.connection()), ["a/1"]);
-    assert_eq!(broker.unsubscribe_client(&id("c"), "a/+").await, Ok(()));
-    assert_eq!(broker.unsubscribe_client(&id("c"), "a/+").await, Err(ControlError::NotSubscribed));
-    broker.deliver_local(message_at("a/1", QoS::AtLeastOnce));
+    assert_eq!(broker.clients.unsubscribe_client(&id("c"), "a/+").await, Ok(()));
+    assert_eq!(broker.clients.unsubscribe_client(&id("c"), "a/+").await, Err(ControlError::NotSubscribed));
+    broker.delivery.deliver_local(message_at("a/1", QoS::AtLeastOnce));
     assert_eq!(topics(held.connection()), [""; 0]);
 }
 
@@ -82,14 +82,14 @@ async fn and_on_another_node() {
     let world = asked(vec![Some(elsewhere.broker.clone()), Some(there.broker.clone())]);
     on_record(&world, held.connection().epoch());
     let broker = world.broker.clone();
-    assert_eq!(broker.clone().subscribe_client(&id("c"), wanted("a")).await, Ok(true));
+    assert_eq!(broker.clients.clone().subscribe_client(&id("c"), wanted("a")).await, Ok(true));
     let filters: Vec<String> =
-        broker.subscriptions_of(&id("c")).await.unwrap().into_iter().map(|one| one.filter).collect();
+        broker.clients.subscriptions_of(&id("c")).await.unwrap().into_iter().map(|one| one.filter).collect();
     assert_eq!(filters, ["a", "own"]);
-    there.broker.deliver_local(message_at("a", QoS::AtLeastOnce));
+    there.broker.delivery.deliver_local(message_at("a", QoS::AtLeastOnce));
     assert_eq!(topics(held.connection()), ["a"]);
-    assert_eq!(broker.unsubscribe_client(&id("c"), "own").await, Ok(()));
-    assert_eq!(broker.unsubscribe_client(&id("c"), "own").await, Err(ControlError::NotSubscribed));
+    assert_eq!(broker.clients.unsubscribe_client(&id("c"), "own").await, Ok(()));
+    assert_eq!(broker.clients.unsubscribe_client(&id("c"), "own").await, Err(ControlError::NotSubscribed));
 }
 
 #[tokio::test]
@@ -98,10 +98,13 @@ async fn what_the_client_itself_may_not_is_refused() {
     let _held = world.connect("c").await;
     *world.admission.forbidden.lock().unwrap() = Some("secret".into());
     let broker = world.broker.clone();
-    assert_eq!(broker.clone().subscribe_client(&id("c"), wanted("secret")).await, Err(ControlError::NotAuthorized));
-    broker.set_instance_limits(usize::MAX, 0);
-    assert_eq!(broker.clone().subscribe_client(&id("c"), wanted("a")).await, Err(ControlError::LimitReached));
-    assert_eq!(broker.subscriptions_of(&id("c")).await, Ok(vec![]));
+    assert_eq!(
+        broker.clients.clone().subscribe_client(&id("c"), wanted("secret")).await,
+        Err(ControlError::NotAuthorized)
+    );
+    broker.limits.set_shares(usize::MAX, 0);
+    assert_eq!(broker.clients.clone().subscribe_client(&id("c"), wanted("a")).await, Err(ControlError::LimitReached));
+    assert_eq!(broker.clients.subscriptions_of(&id("c")).await, Ok(vec![]));
 }
 
 #[tokio::test]
@@ -114,10 +117,10 @@ async fn a_session_without_a_connection_can_be_seen_and_lightened_and_not_subscr
     let world = asked(vec![Some(there.broker.clone())]);
     on_record(&world, epoch);
     let broker = world.broker.clone();
-    assert_eq!(broker.subscriptions_of(&id("c")).await.unwrap().len(), 1);
-    assert_eq!(broker.clone().subscribe_client(&id("c"), wanted("a")).await, Err(ControlError::NotConnected));
-    assert_eq!(broker.unsubscribe_client(&id("c"), "own").await, Ok(()));
-    assert_eq!(broker.subscriptions_of(&id("c")).await, Ok(vec![]));
+    assert_eq!(broker.clients.subscriptions_of(&id("c")).await.unwrap().len(), 1);
+    assert_eq!(broker.clients.clone().subscribe_client(&id("c"), wanted("a")).await, Err(ControlError::NotConnected));
+    assert_eq!(broker.clients.unsubscribe_client(&id("c"), "own").await, Ok(()));
+    assert_eq!(broker.clients.subscriptions_of(&id("c")).await, Ok(vec![]));
 }
 
 #[tokio::test]
@@ -131,16 +134,19 @@ async fn the_session_of_the_latest_claim_counts_and_a_silent_node_might_have_it(
     let world = asked(vec![Some(late.broker.clone()), Some(early.broker.clone()), None]);
     on_record(&world, second.connection().epoch());
     let filter = |subscriptions: &[HeldSubscription]| subscriptions[0].filter.clone();
-    assert_eq!(filter(&world.broker.subscriptions_of(&id("c")).await.unwrap()), "late");
+    assert_eq!(filter(&world.broker.clients.subscriptions_of(&id("c")).await.unwrap()), "late");
     let world = asked(vec![Some(early.broker.clone()), None]);
     on_record(&world, second.connection().epoch());
     let not_now = ControlError::Unavailable { may_have_happened: false };
-    assert_eq!(world.broker.subscriptions_of(&id("c")).await, Err(not_now));
+    assert_eq!(world.broker.clients.subscriptions_of(&id("c")).await, Err(not_now));
     let world = asked(vec![Some(World::default().broker)]);
     on_record(&world, second.connection().epoch());
-    assert_eq!(world.broker.subscriptions_of(&id("c")).await, Err(ControlError::NoSession));
+    assert_eq!(world.broker.clients.subscriptions_of(&id("c")).await, Err(ControlError::NoSession));
     *world.store.status.lock().unwrap() = Some(Err(StatusError::NoQuorum));
-    assert_eq!(world.broker.subscriptions_of(&id("c")).await, Err(ControlError::NoAnswer(StatusError::NoQuorum)));
+    assert_eq!(
+        world.broker.clients.subscriptions_of(&id("c")).await,
+        Err(ControlError::NoAnswer(StatusError::NoQuorum))
+    );
 }
 
 #[tokio::test]
@@ -150,13 +156,13 @@ async fn a_kick_ends_the_session_too_where_that_is_asked_for() {
     let world = asked(vec![Some(there.broker.clone())]);
     on_record(&world, held.connection().epoch());
     // No claim holds at this store, and without the session nothing is ended.
-    assert_eq!(world.broker.kick(&id("c"), false).await, Err(ControlError::NotConnected));
+    assert_eq!(world.broker.clients.kick(&id("c"), false).await, Err(ControlError::NotConnected));
     assert_eq!(next(held.connection()), None);
-    assert_eq!(world.broker.kick(&id("c"), true).await, Ok(()));
+    assert_eq!(world.broker.clients.kick(&id("c"), true).await, Ok(()));
     assert_eq!(next(held.connection()), Some(ToConnection::End(Order::Kick)));
     held.release(DisconnectReason::Kicked);
-    assert_eq!(there.broker.sessions_kept(), 0);
-    assert_eq!(world.broker.kick(&id("c"), true).await, Err(ControlError::NotConnected), "it is over");
+    assert_eq!(there.broker.sessions.sessions_kept(), 0);
+    assert_eq!(world.broker.clients.kick(&id("c"), true).await, Err(ControlError::NotConnected), "it is over");
     let back = there.connect_for("c", false, 60).await;
     assert!(!back.session_present());
 }
@@ -168,7 +174,7 @@ async fn who_comes_back_meanwhile_keeps_the_session() {
     let world = asked(vec![Some(there.broker.clone()), None]);
     on_record(&world, Epoch(held.connection().epoch().0 - 1));
     let unknown = ControlError::Unavailable { may_have_happened: true };
-    assert_eq!(world.broker.kick(&id("c"), true).await, Err(unknown), "a node said nothing");
+    assert_eq!(world.broker.clients.kick(&id("c"), true).await, Err(unknown), "a node said nothing");
     assert_eq!(next(held.connection()), None);
 }
 
@@ -178,9 +184,9 @@ async fn what_is_retained_comes_with_a_subscription_that_an_operator_makes() {
     store.kept.lock().unwrap().push(message_at("a", QoS::AtLeastOnce));
     let world = World::with(Extensions { retained: Some(store), ..Extensions::default() });
     let mut answering = tokio::task::JoinSet::new();
-    answering.spawn(world.broker.clone().answer_retained());
+    answering.spawn(world.broker.retained.clone().answer_retained());
     let held = world.connect("c").await;
-    assert_eq!(world.broker.clone().subscribe_client(&id("c"), wanted("a")).await, Ok(true));
+    assert_eq!(world.broker.clients.clone().subscribe_client(&id("c"), wanted("a")).await, Ok(true));
     let retained = arrived(held.connection(), 1).await;
     assert_eq!(retained[0].message.topic, "a");
 }

@@ -55,7 +55,7 @@ proptest! {
                         }
                     }
                 }
-                prop_assert_eq!(world.broker.sessions_online(), current.len());
+                prop_assert_eq!(world.broker.sessions.sessions_online(), current.len());
                 for (client, all) in &held {
                     for one in all {
                         let is_current = current.get(client) == Some(&one.connection().epoch().0);
@@ -64,7 +64,7 @@ proptest! {
                 }
             }
             held.clear();
-            prop_assert_eq!(world.broker.sessions_online(), 0);
+            prop_assert_eq!(world.broker.sessions.sessions_online(), 0);
             Ok(())
         })?;
     }
@@ -73,9 +73,10 @@ proptest! {
 #[tokio::test]
 async fn b_010_sockets_sockets_before_connack_and_sessions_are_counted_apart() {
     let world = World::default();
-    let counts = || (world.broker.connections(), world.broker.connections_pending(), world.broker.sessions_online());
-    let mut a = world.broker.socket_opened();
-    let b = world.broker.socket_opened();
+    let counts =
+        || (world.broker.sockets.count(), world.broker.sockets.pending(), world.broker.sessions.sessions_online());
+    let mut a = world.broker.sockets.open();
+    let b = world.broker.sockets.open();
     assert_eq!(counts(), (2, 2, 0));
     let held = world.connect("a").await;
     a.admitted();
@@ -90,9 +91,9 @@ async fn b_010_sockets_sockets_before_connack_and_sessions_are_counted_apart() {
 #[tokio::test]
 async fn b_129_acceptance_waits_for_sockets_before_connack() {
     let world = World::default();
-    let mut a = world.broker.socket_opened();
-    let b = world.broker.socket_opened();
-    let mut waiting = Box::pin(world.broker.pending_at_most(0));
+    let mut a = world.broker.sockets.open();
+    let b = world.broker.sockets.open();
+    let mut waiting = Box::pin(world.broker.sockets.pending_at_most(0));
     assert!(crate::world::poll(&mut waiting).is_pending());
     a.admitted();
     assert!(crate::world::poll(&mut waiting).is_pending());

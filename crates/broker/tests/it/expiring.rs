@@ -20,7 +20,7 @@ fn in_ms(ms: u64) -> Option<u64> {
 /// The broker's clock of credentials, until it is dropped.
 fn running(world: &World) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.spawn(world.broker.clone().end_expired());
+    tasks.spawn(world.broker.connector.clone().end_expired());
     tasks
 }
 

@@ -12,17 +12,17 @@ async fn a_session_is_kept_for_its_expiry_and_takes_messages_meanwhile() {
     let first = world.connect_for("a", true, 100).await;
     world.subscribe_at(&first, "t", QoS::ExactlyOnce);
     first.release(DisconnectReason::ConnectionLost);
-    assert_eq!(world.broker.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.sessions_online(), 0);
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
-        world.broker.deliver_local(message_at("t", qos));
+        world.broker.delivery.deliver_local(message_at("t", qos));
     }
     world.lease.pass(99_000);
-    world.broker.sweep_sessions();
+    world.broker.sessions.sweep_sessions();
     let second = world.connect_for("a", false, 100).await;
     assert!(second.session_present());
     let got: Vec<_> = publishes(second.connection()).iter().map(|publish| publish.delivery.qos).collect();
     assert_eq!(got, [QoS::AtLeastOnce, QoS::ExactlyOnce], "QoS 0 is not kept");
-    assert_eq!(world.broker.sessions_kept(), 0, "it is held again");
+    assert_eq!(world.broker.sessions.sessions_kept(), 0, "it is held again");
     second.release(DisconnectReason::Normal);
     world.lease.pass(100_000);
     // Whether the sweep came by or not.
@@ -30,8 +30,8 @@ async fn a_session_is_kept_for_its_expiry_and_takes_messages_meanwhile() {
     assert!(!third.session_present());
     third.release(DisconnectReason::Normal);
     world.lease.pass(100_000);
-    world.broker.sweep_sessions();
-    assert_eq!(world.broker.sessions_kept(), 0);
+    world.broker.sessions.sweep_sessions();
+    assert_eq!(world.broker.sessions.sessions_kept(), 0);
 }
 
 #[tokio::test]
@@ -46,10 +46,10 @@ async fn a_session_does_not_outlive_the_term_that_served_it() {
     assert!(!anew.session_present(), "messages were acknowledged without it");
     world.subscribe_at(&anew, "t", QoS::AtLeastOnce);
     anew.release(DisconnectReason::ConnectionLost);
-    world.broker.end_earlier_sessions(Incarnation(2)).await;
-    assert_eq!(world.broker.sessions_kept(), 1);
-    world.broker.end_earlier_sessions(Incarnation(3)).await;
-    assert_eq!(world.broker.sessions_kept(), 0);
+    world.broker.sessions.end_earlier_sessions(Incarnation(2)).await;
+    assert_eq!(world.broker.sessions.sessions_kept(), 1);
+    world.broker.sessions.end_earlier_sessions(Incarnation(3)).await;
+    assert_eq!(world.broker.sessions.sessions_kept(), 0);
 }
 
 #[tokio::test]
@@ -62,7 +62,7 @@ async fn a_session_that_ended_leaves_no_subscription_behind() {
         world.subscribe_at(&held, "$share/g/t", QoS::AtLeastOnce);
         held.release(DisconnectReason::ConnectionLost);
         world.lease.pass(1000);
-        world.broker.sweep_sessions();
+        world.broker.sessions.sweep_sessions();
         let verdict = world.publish(writer.connection(), &message_at("t", QoS::AtLeastOnce));
         let kept = expiry_s == 100;
         assert_eq!(verdict, rollcall_session::PublishVerdict::Accepted { matched: kept }, "{expiry_s}");
@@ -80,10 +80,10 @@ async fn b_051_a_session_of_expiry_zero_ends_at_a_takeover() {
     world.subscribe_at(&old, "t", QoS::AtLeastOnce);
     let new = world.connect_for("a", false, 100).await;
     assert!(!new.session_present());
-    world.broker.deliver_local(message_at("t", QoS::AtLeastOnce));
+    world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
     assert_eq!(topics(new.connection()), [""; 0]);
     old.release(DisconnectReason::Takeovered);
-    assert_eq!(world.broker.sessions_online(), 1);
+    assert_eq!(world.broker.sessions.sessions_online(), 1);
 }
 
 #[tokio::test]
@@ -92,9 +92,9 @@ async fn a_takeover_hands_over_what_waits_and_what_is_under_way_whoever_ends_fir
         let world = World::default();
         let old = world.connect_for("a", true, 100).await;
         world.subscribe_at(&old, "t", QoS::AtLeastOnce);
-        world.broker.deliver_local(message_at("t", QoS::AtLeastOnce));
+        world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
         assert_eq!(publishes(old.connection()).len(), 1);
-        world.broker.deliver_local(message_at("t", QoS::AtLeastOnce));
+        world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
         let new = world.connect_for("a", false, 100).await;
         assert!(new.session_present());
         assert_eq!(next(old.connection()), Some(ToConnection::End(Order::Takeover)));
@@ -131,13 +131,13 @@ async fn b_158_another_account_never_gets_a_session() {
         ..crate::world::request("a")
     };
     for clean_start in [false, true] {
-        let refused = world.broker.connect(other(clean_start), crate::world::peer()).await.unwrap_err();
+        let refused = world.broker.connector.connect(other(clean_start), crate::world::peer()).await.unwrap_err();
         assert_eq!(refused, rollcall_session::ConnectRefusal::OtherAccount, "neither taken nor discarded");
     }
     assert!(world.connect_for("a", false, 100).await.session_present());
     // Its time is over a while after its client left; then the id is free.
     world.lease.pass(100_000);
-    let held = world.broker.connect(other(true), crate::world::peer()).await.unwrap();
+    let held = world.broker.connector.connect(other(true), crate::world::peer()).await.unwrap();
     assert!(!held.session_present());
 }
 
@@ -169,12 +169,12 @@ async fn a_shared_subscription_prefers_members_that_are_there() {
     }
     away.release(DisconnectReason::ConnectionLost);
     for _ in 0..3 {
-        world.broker.deliver_local(message_at("t", QoS::AtLeastOnce));
+        world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
     }
     assert_eq!(topics(here.connection()).len(), 3);
     here.release(DisconnectReason::ConnectionLost);
     for _ in 0..4 {
-        world.broker.deliver_local(message_at("u", QoS::AtLeastOnce));
+        world.broker.delivery.deliver_local(message_at("u", QoS::AtLeastOnce));
     }
     let away = world.connect_for("away", false, 100).await;
     assert_eq!(topics(away.connection()), ["u", "u"], "when nobody is there they take turns too");
@@ -186,7 +186,7 @@ async fn what_a_member_leaves_unacknowledged_when_its_session_ends_goes_to_anoth
     let first = world.connect_for("first", true, 0).await;
     world.subscribe_at(&first, "$share/g/t", QoS::AtLeastOnce);
     for _ in 0..3 {
-        world.broker.deliver_local(message_at("t", QoS::AtLeastOnce));
+        world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
     }
     let Some(ToConnection::Send(Outgoing::Publish(publish))) = next(first.connection()) else { panic!() };
     let second = world.connect_for("second", true, 0).await;

@@ -57,7 +57,7 @@ fn a_filter_too_many_is_refused_with_0x97() {
         let a = world.connect("a").await;
         world.subscribe(&a, "t");
         world.subscribe(&a, "t");
-        let answers = now(world.broker.subscribe(a.connection(), None, &[], &[(requested("u"), None)]));
+        let answers = now(world.broker.subscriber.subscribe(a.connection(), None, &[], &[(requested("u"), None)]));
         assert_eq!(answers, [SubscribeAnswer::Refused(ReasonCode::QuotaExceeded)]);
     });
     assert_counted(&metrics, "client_filters", 1);
@@ -134,7 +134,7 @@ fn connects_and_takeovers_of_one_id_are_counted_apart() {
 fn limits_that_the_machine_of_a_connection_finds_reached_are_counted_by_name() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
         for limit in ClientLimit::ALL {
-            world.broker.limit_reached(limit);
+            world.broker.publisher.limit_reached(limit);
         }
     });
     for limit in ClientLimit::ALL {
@@ -145,7 +145,7 @@ fn limits_that_the_machine_of_a_connection_finds_reached_are_counted_by_name() {
 #[test]
 fn one_connection_too_many_is_refused_and_a_newer_one_of_a_client_that_is_there_is_not() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
-        world.broker.set_instance_limits(2, usize::MAX);
+        world.broker.limits.set_shares(2, usize::MAX);
         let (a, _b) = (world.connect("a").await, world.connect("b").await);
         let refusal = world.refused("c").await;
         assert_eq!(refusal, ConnectRefusal::TooManyConnections);
@@ -155,9 +155,9 @@ fn one_connection_too_many_is_refused_and_a_newer_one_of_a_client_that_is_there_
         a.release(DisconnectReason::Takeovered);
         newer.release(DisconnectReason::Normal);
         let _c = world.connect("c").await;
-        world.broker.set_instance_limits(1, usize::MAX);
+        world.broker.limits.set_shares(1, usize::MAX);
         assert_eq!(world.refused("d").await, ConnectRefusal::TooManyConnections);
-        assert_eq!(world.broker.sessions_online(), 2, "those that are there stay");
+        assert_eq!(world.broker.sessions.sessions_online(), 2, "those that are there stay");
     });
     assert_counted(&metrics, "connections", 2);
 }
@@ -165,7 +165,7 @@ fn one_connection_too_many_is_refused_and_a_newer_one_of_a_client_that_is_there_
 #[test]
 fn of_connections_that_come_at_once_no_more_get_in_than_there_is_room_for() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
-        world.broker.set_instance_limits(2, usize::MAX);
+        world.broker.limits.set_shares(2, usize::MAX);
         world.store.hold();
         let mut all: Vec<_> = ["a", "b", "c"].map(|client| world.connecting(client)).into();
         assert!(all.iter_mut().all(|one| poll(one).is_pending()), "there is room as far as each can tell");
@@ -180,7 +180,7 @@ fn of_connections_that_come_at_once_no_more_get_in_than_there_is_room_for() {
         assert_eq!((held.len(), refused), (2, vec![ConnectRefusal::TooManyConnections]));
         let released = world.store.released();
         assert!(matches!(released[..], [(_, DisconnectReason::QuotaExceeded)]), "its claim is over: {released:?}");
-        assert_eq!(world.broker.sessions_kept(), 0);
+        assert_eq!(world.broker.sessions.sessions_kept(), 0);
     });
     assert_counted(&metrics, "connections", 1);
 }
@@ -188,16 +188,17 @@ fn of_connections_that_come_at_once_no_more_get_in_than_there_is_room_for() {
 #[test]
 fn one_subscription_too_many_on_this_node_is_refused_with_0x97_whoever_makes_it() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
-        world.broker.set_instance_limits(usize::MAX, 2);
+        world.broker.limits.set_shares(usize::MAX, 2);
         let (a, b) = (world.connect("a").await, world.connect("b").await);
         world.subscribe(&a, "t");
         world.subscribe(&b, "$share/g/t");
         world.subscribe(&b, "$share/g/t");
         for filter in ["u", "$share/g/u"] {
-            let answers = now(world.broker.subscribe(b.connection(), None, &[], &[(requested(filter), None)]));
+            let answers =
+                now(world.broker.subscriber.subscribe(b.connection(), None, &[], &[(requested(filter), None)]));
             assert_eq!(answers, [SubscribeAnswer::Refused(ReasonCode::QuotaExceeded)]);
         }
-        let gone = world.broker.unsubscribe(b.connection(), &["$share/g/t".to_owned()], &[]);
+        let gone = world.broker.subscriber.unsubscribe(b.connection(), &["$share/g/t".to_owned()], &[]);
         assert_eq!(gone, Ok(vec![UnsubscribeAnswer::Removed]));
         world.subscribe(&a, "u");
     });
@@ -210,7 +211,7 @@ async fn over_its_rate_a_connect_with_a_will_is_refused_and_one_without_is_not()
     world.admission.over_rate.lock().unwrap().insert(Rated::WillConnects);
     let will = Will { message: (*message("t")).clone(), delay_s: 0 };
     let with_will = ConnectRequest { will: Some(will), ..request("a") };
-    let refusal = world.broker.connect(with_will, peer()).await.unwrap_err();
+    let refusal = world.broker.connector.connect(with_will, peer()).await.unwrap_err();
     assert_eq!(refusal, ConnectRefusal::RateExceeded);
     assert_eq!(refusal.reason_code().map(ReasonCode::byte), Some(0x9F));
     world.connect("a").await.release(DisconnectReason::Normal);
@@ -223,10 +224,10 @@ async fn over_their_rates_nothing_is_subscribed_and_nothing_unsubscribed() {
     world.subscribe(&a, "t");
     *world.admission.over_rate.lock().unwrap() = [Rated::Subscribes, Rated::Unsubscribes].into();
     let filters = [(requested("u"), None), (requested("v"), Some(ReasonCode::TopicFilterInvalid))];
-    let answers = now(world.broker.subscribe(a.connection(), None, &[], &filters));
+    let answers = now(world.broker.subscriber.subscribe(a.connection(), None, &[], &filters));
     let refused = |code| SubscribeAnswer::Refused(code);
     assert_eq!(answers, [refused(ReasonCode::QuotaExceeded), refused(ReasonCode::TopicFilterInvalid)]);
-    let over = world.broker.unsubscribe(a.connection(), &["t".to_owned()], &[]);
+    let over = world.broker.subscriber.unsubscribe(a.connection(), &["t".to_owned()], &[]);
     assert_eq!(over, Err(OverRate { retry_after_ms: 1_000 }));
     world.publish(a.connection(), &message("t"));
     assert_eq!(deliveries(a.connection()).len(), 1, "it is still subscribed");

@@ -24,7 +24,8 @@ use tokio::{sync::Notify, task::JoinSet};
 
 fn subscribe_shared(world: &World, held: &HeldClaim) {
     let requested = RequestedSubscription { qos: QoS::AtLeastOnce, ..crate::world::requested("$share/g/s") };
-    let answers = crate::world::now(world.broker.subscribe(held.connection(), None, &[], &[(requested, None)]));
+    let answers =
+        crate::world::now(world.broker.subscriber.subscribe(held.connection(), None, &[], &[(requested, None)]));
     assert!(matches!(answers[..], [SubscribeAnswer::Granted { .. }]), "{answers:?}");
 }
 
@@ -35,16 +36,16 @@ async fn a_session_comes_with_its_queue_and_its_subscriptions() {
     subscribe_shared(&pair.old, &held);
     held.release(DisconnectReason::ConnectionLost);
     for topic in ["a", "s", "a"] {
-        pair.old.broker.deliver_local(message_at(topic, QoS::AtLeastOnce));
+        pair.old.broker.delivery.deliver_local(message_at(topic, QoS::AtLeastOnce));
     }
     let moved = pair.new.connect_for("c", false, 60).await;
     assert!(moved.session_present());
     assert_eq!(topics(moved.connection()), ["a", "s", "a"]);
-    pair.new.broker.deliver_local(message_at("a", QoS::AtLeastOnce));
-    pair.new.broker.deliver_local(message_at("s", QoS::AtLeastOnce));
+    pair.new.broker.delivery.deliver_local(message_at("a", QoS::AtLeastOnce));
+    pair.new.broker.delivery.deliver_local(message_at("s", QoS::AtLeastOnce));
     assert_eq!(topics(moved.connection()), ["a", "s"]);
-    assert_eq!(pair.old.broker.sessions_kept(), 0);
-    assert_eq!(pair.new.broker.sessions_kept(), 0);
+    assert_eq!(pair.old.broker.sessions.sessions_kept(), 0);
+    assert_eq!(pair.new.broker.sessions.sessions_kept(), 0);
     let back = pair.old.connect_for("c", false, 60).await;
     assert!(!back.session_present(), "nothing stays behind");
 }
@@ -53,7 +54,7 @@ async fn a_session_comes_with_its_queue_and_its_subscriptions() {
 async fn what_is_under_way_is_sent_again_under_its_identifier() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::ExactlyOnce);
-    pair.old.broker.deliver_local(message_at("a", QoS::ExactlyOnce));
+    pair.old.broker.delivery.deliver_local(message_at("a", QoS::ExactlyOnce));
     let first = crate::world::publishes(held.connection());
     let moved = pair.new.connect_for("c", false, 60).await;
     assert_eq!(next(held.connection()), Some(ToConnection::End(Order::Takeover)), "its connection has to leave");
@@ -77,7 +78,7 @@ async fn what_arrives_on_the_way_is_neither_lost_nor_doubled() {
     let (pair, held) = Pair::with(&late, false).await;
     pair.old.subscribe_at(&held, "#", QoS::ExactlyOnce);
     held.release(DisconnectReason::ConnectionLost);
-    pair.old.broker.deliver_local(message_at("before", QoS::AtLeastOnce));
+    pair.old.broker.delivery.deliver_local(message_at("before", QoS::AtLeastOnce));
     let moved = pair.new.connect_for("c", false, 60).await;
     assert_eq!(topics(moved.connection()), ["before", "only/old", "both", "only/new"]);
 }
@@ -93,7 +94,7 @@ async fn nothing_is_flushed_before_the_others_know_of_the_new_place() {
     let request = ConnectRequest { clean_start: false, session_expiry_s: 60, ..crate::world::request("c") };
     let broker = pair.new.broker.clone();
     let mut moving = JoinSet::new();
-    moving.spawn(async move { broker.connect(request, crate::world::peer()).await });
+    moving.spawn(async move { broker.connector.connect(request, crate::world::peer()).await });
     let told = tokio::time::timeout(Duration::from_secs(10), async {
         while board.told.lock().unwrap().len() < 2 {
             tokio::task::yield_now().await;
@@ -116,12 +117,12 @@ async fn a_session_of_an_earlier_claim_does_not_come() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
-    pair.old.broker.deliver_local(message_at("a", QoS::AtLeastOnce));
+    pair.old.broker.delivery.deliver_local(message_at("a", QoS::AtLeastOnce));
     pair.new.store.elsewhere.lock().unwrap().insert(id("c"), Epoch(50));
     let anew = pair.new.connect_for("c", false, 60).await;
     assert!(!anew.session_present());
     assert!(deliveries(anew.connection()).is_empty());
-    assert_eq!(pair.old.broker.sessions_kept(), 1);
+    assert_eq!(pair.old.broker.sessions.sessions_kept(), 1);
 }
 
 #[tokio::test]
@@ -130,19 +131,19 @@ async fn a_client_whose_node_does_not_answer_is_told_to_try_again_and_has_lost_n
     let epoch = held.connection().epoch();
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
-    pair.old.broker.deliver_local(message_at("a", QoS::AtLeastOnce));
+    pair.old.broker.delivery.deliver_local(message_at("a", QoS::AtLeastOnce));
     let refusal = pair.refused().await;
     assert_eq!(refusal, ConnectRefusal::SessionsUnavailable);
     assert_eq!(refusal.reason_code(), Some(ReasonCode::ServerUnavailable));
     assert_eq!(pair.new.store.released(), vec![(Epoch(100), DisconnectReason::ConnectionLost)]);
-    assert_eq!(pair.new.broker.sessions_kept(), 0);
+    assert_eq!(pair.new.broker.sessions.sessions_kept(), 0);
     // The claim that served nobody is the last one on record.
     pair.links.silent.store(false, Ordering::SeqCst);
     pair.tells_claim(Epoch(100), epoch);
     let moved = pair.new.connect_for("c", false, 60).await;
     assert!(moved.session_present());
     assert_eq!(topics(moved.connection()), ["a"]);
-    assert_eq!(pair.old.broker.sessions_kept(), 0);
+    assert_eq!(pair.old.broker.sessions.sessions_kept(), 0);
 }
 
 /// The others wait for it no more, so what they acknowledge may be missing there.
@@ -159,7 +160,7 @@ async fn a_node_without_a_lease_gives_no_session_away() {
 #[tokio::test]
 async fn a_drain_waits_for_the_sessions_that_go_along() {
     let (pair, held) = Pair::of_two().await;
-    let mut draining = Box::pin(pair.old.broker.drain(Duration::from_secs(10), Order::Shutdown, None));
+    let mut draining = Box::pin(pair.old.broker.drainer.drain(Duration::from_secs(10), Order::Shutdown, None));
     assert!(poll(&mut draining).is_pending());
     held.release(DisconnectReason::ServerShutdown);
     assert!(poll(&mut draining).is_pending(), "its client may come for it");
@@ -176,7 +177,7 @@ async fn a_session_stays_where_it_is_until_its_new_place_is_known() {
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
     assert_eq!(pair.refused().await, ConnectRefusal::SessionsUnavailable);
-    assert_eq!((pair.old.broker.sessions_kept(), pair.new.broker.sessions_kept()), (1, 0));
+    assert_eq!((pair.old.broker.sessions.sessions_kept(), pair.new.broker.sessions.sessions_kept()), (1, 0));
 }
 
 #[tokio::test]
@@ -203,13 +204,13 @@ async fn an_answer_that_is_lost_is_asked_for_again() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
-    pair.old.broker.deliver_local(message_at("a", QoS::AtLeastOnce));
+    pair.old.broker.delivery.deliver_local(message_at("a", QoS::AtLeastOnce));
     *pair.links.lost.lock().unwrap() = vec![COPY, COPY, CONFIRM];
     let moved = pair.new.connect_for("c", false, 60).await;
     assert!(moved.session_present());
     assert_eq!(topics(moved.connection()), ["a"]);
     assert_eq!(pair.links.lost.lock().unwrap().len(), 0);
-    assert_eq!(pair.old.broker.sessions_kept(), 0, "it has heard, though nobody knows");
+    assert_eq!(pair.old.broker.sessions.sessions_kept(), 0, "it has heard, though nobody knows");
 }
 
 #[tokio::test]
@@ -220,8 +221,8 @@ async fn a_session_that_could_not_be_brought_is_still_at_its_node() {
     held.release(DisconnectReason::ConnectionLost);
     *pair.links.lost.lock().unwrap() = vec![COPY; 3];
     assert_eq!(pair.refused().await, ConnectRefusal::SessionsUnavailable);
-    pair.old.broker.deliver_local(message_at("a", QoS::AtLeastOnce));
-    assert_eq!(pair.old.broker.sessions_kept(), 1);
+    pair.old.broker.delivery.deliver_local(message_at("a", QoS::AtLeastOnce));
+    assert_eq!(pair.old.broker.sessions.sessions_kept(), 1);
     // The client goes back, and the record says that it was elsewhere last.
     pair.tells_claim(Epoch(100), epoch);
     pair.old.store.elsewhere.lock().unwrap().insert(id("c"), Epoch(100));
@@ -250,7 +251,7 @@ async fn an_equal_message_that_is_another_one_is_delivered_too() {
     held.release(DisconnectReason::ConnectionLost);
     let part = |id| NodeDelivery { id, ..NodeDelivery::plain() };
     let arrive = |world: &World, id| {
-        world.broker.deliver_part(message_at("a", QoS::ExactlyOnce), &part(id));
+        world.broker.delivery.deliver_part(message_at("a", QoS::ExactlyOnce), &part(id));
     };
     arrive(&pair.old, 1);
     arrive(&pair.old, 2);
@@ -259,7 +260,7 @@ async fn an_equal_message_that_is_another_one_is_delivered_too() {
     let broker = pair.new.broker.clone();
     let request = ConnectRequest { clean_start: false, session_expiry_s: 60, ..crate::world::request("c") };
     let mut moving = JoinSet::new();
-    moving.spawn(async move { broker.connect(request, crate::world::peer()).await });
+    moving.spawn(async move { broker.connector.connect(request, crate::world::peer()).await });
     let told = async {
         while board.told.lock().unwrap().is_empty() {
             tokio::task::yield_now().await;
@@ -278,7 +279,7 @@ async fn what_a_shared_subscription_brought_goes_to_another_member_also_after_a_
     let (pair, held) = Pair::of_two().await;
     subscribe_shared(&pair.old, &held);
     held.release(DisconnectReason::ConnectionLost);
-    pair.old.broker.deliver_local(message_at("s", QoS::AtLeastOnce));
+    pair.old.broker.delivery.deliver_local(message_at("s", QoS::AtLeastOnce));
     let moved = pair.new.connect_for("c", false, 60).await;
     assert!(moved.session_present());
     let other = pair.new.connect("other").await;
@@ -309,7 +310,7 @@ async fn a_session_moves_when_it_is_known_what_became_of_its_clients_messages() 
     held.release(DisconnectReason::ConnectionLost);
     assert_eq!(pair.refused().await, ConnectRefusal::SessionsUnavailable, "it may be handed on, or not");
     let receipt = Receipt { packet_id: NonZeroU16::new(5).unwrap(), exactly_once: true };
-    pair.old.broker.settle_late(&connection, receipt, PublishVerdict::Failed);
+    pair.old.broker.publisher.settle_late(&connection, receipt, PublishVerdict::Failed);
     pair.tells_claim(Epoch(100), connection.epoch());
     let moved = pair.new.connect_for("c", false, 60).await;
     assert!(moved.session_present());
@@ -349,7 +350,7 @@ async fn events_that_the_new_node_tells_no_more_come_from_the_old_one() {
             tokio::task::yield_now().await;
         }
         // The old node is behind, and comes to what the new one has passed only now.
-        pair.old.broker.deliver_event("$events/client_connected", &id("car"), "{}".to_owned());
+        pair.old.broker.events.deliver_event("$events/client_connected", &id("car"), "{}".to_owned());
         old.may_tell.notify_one();
     };
     let (moved, ()) = tokio::join!(pair.new.connect_for("c", false, 60), telling);
@@ -369,7 +370,7 @@ async fn a_clean_start_elsewhere_ends_the_session_of_the_connection_it_displaces
     let ended = tokio::time::timeout(Duration::from_secs(10), ended).await.unwrap();
     assert_eq!(ended, ToConnection::End(Order::Takeover));
     held.release(DisconnectReason::Takeovered);
-    assert_eq!(pair.old.broker.sessions_kept(), 0);
+    assert_eq!(pair.old.broker.sessions.sessions_kept(), 0);
 }
 
 #[tokio::test]
@@ -377,10 +378,10 @@ async fn a_connect_that_is_given_up_on_the_way_leaves_the_session_whole() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
-    pair.old.broker.deliver_local(message_at("a", QoS::AtLeastOnce));
+    pair.old.broker.delivery.deliver_local(message_at("a", QoS::AtLeastOnce));
     let broker = pair.new.broker.clone();
     let request = ConnectRequest { clean_start: false, session_expiry_s: 60, ..crate::world::request("c") };
-    let mut connecting = Box::pin(async move { broker.connect(request, crate::world::peer()).await });
+    let mut connecting = Box::pin(async move { broker.connector.connect(request, crate::world::peer()).await });
     assert!(poll(&mut connecting).is_pending());
     drop(connecting);
     assert_eq!(pair.new.store.released(), vec![(Epoch(100), DisconnectReason::ConnectionLost)]);

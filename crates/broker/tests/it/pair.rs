@@ -55,7 +55,7 @@ impl SessionLinks for Direct {
             return silence;
         }
         assert_eq!(node, OLD);
-        let answer = self.old.answer_handover(&request).await.map_err(CallError::Refused);
+        let answer = self.old.peer_server.answer_handover(&request).await.map_err(CallError::Refused);
         let mut lost = self.lost.lock().unwrap();
         match lost.iter().position(|kind| *kind == request[1]) {
             Some(place) => {
@@ -69,7 +69,7 @@ impl SessionLinks for Direct {
     async fn flush(&self, node: NodeId) {
         assert_eq!(node, OLD);
         for (broker, topic, qos) in self.arrives.lock().unwrap().drain(..) {
-            broker.deliver_local(message_at(topic, qos));
+            broker.delivery.deliver_local(message_at(topic, qos));
         }
         if let Some(lease) = self.at_flush.lock().unwrap().take() {
             lease.lose();
@@ -135,7 +135,7 @@ impl Pair {
     /// A CONNECT at the new node that wants to go on with its session.
     pub(crate) async fn refused(&self) -> ConnectRefusal {
         let request = ConnectRequest { clean_start: false, session_expiry_s: 60, ..crate::world::request("c") };
-        self.new.broker.connect(request, crate::world::peer()).await.unwrap_err()
+        self.new.broker.connector.connect(request, crate::world::peer()).await.unwrap_err()
     }
 
     /// The feed tells the old node of the claim that the new one made, which is the last on record from now on.
@@ -160,6 +160,6 @@ impl Pair {
             transition: Transition::Connected,
             facts: Some(facts.into()),
         };
-        self.old.broker.observe_claim(PartitionId(0), &entry);
+        self.old.broker.claims.observe_claim(PartitionId(0), &entry);
     }
 }

@@ -84,7 +84,7 @@ fn watched() -> (World, Arc<Watched>) {
 /// A CONNECT that wants to go on with its session.
 async fn refused(world: &World, client: &str) -> ConnectRefusal {
     let request = ConnectRequest { clean_start: false, session_expiry_s: 60, ..crate::world::request(client) };
-    world.broker.connect(request, crate::world::peer()).await.unwrap_err()
+    world.broker.connector.connect(request, crate::world::peer()).await.unwrap_err()
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn a_session_is_in_the_store_exactly_while_no_connection_holds_it() {
     next.release(DisconnectReason::ConnectionLost);
     assert_eq!((sessions.asked(), sessions.count()), (vec!["keep"], 1));
     world.lease.pass(60_000);
-    world.broker.sweep_sessions();
+    world.broker.sessions.sweep_sessions();
     assert_eq!((sessions.asked(), sessions.count()), (vec!["take due"], 0));
     // One that ends with its connection.
     world.connect_for("a", true, 0).await.release(DisconnectReason::Normal);
@@ -118,7 +118,7 @@ async fn a_client_whose_session_cannot_be_read_is_refused_and_not_given_an_empty
     let held = world.connect_for("a", true, 60).await;
     world.subscribe_at(&held, "t", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
-    world.broker.deliver_local(message_at("t", QoS::AtLeastOnce));
+    world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
     sessions.is_unavailable.store(true, Ordering::SeqCst);
     let claims = world.store.asked();
     let refusal = refused(&world, "a").await;
@@ -158,7 +158,7 @@ impl SessionLinks for To {
     }
 
     async fn ask(&self, _: NodeId, request: Bytes, _: Duration) -> Result<Bytes, CallError> {
-        self.0.answer_handover(&request).await.map_err(CallError::Refused)
+        self.0.peer_server.answer_handover(&request).await.map_err(CallError::Refused)
     }
 
     async fn flush(&self, _: NodeId) {}
@@ -174,7 +174,7 @@ async fn a_session_that_another_node_cannot_read_is_not_replaced_by_an_empty_one
     new.store.elsewhere.lock().unwrap().insert(crate::world::id("c"), held.connection().epoch());
     new.store.skip_epochs(100);
     held.release(DisconnectReason::ConnectionLost);
-    old.broker.deliver_local(message_at("t", QoS::AtLeastOnce));
+    old.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
     sessions.is_unavailable.store(true, Ordering::SeqCst);
     assert_eq!(refused(&new, "c").await, ConnectRefusal::SessionsUnavailable);
     assert_eq!(new.store.released().len(), 1, "its claim is over");
@@ -183,5 +183,5 @@ async fn a_session_that_another_node_cannot_read_is_not_replaced_by_an_empty_one
     let moved = new.connect_for("c", false, 60).await;
     assert!(moved.session_present());
     assert_eq!(topics(moved.connection()), ["t"]);
-    assert_eq!((sessions.count(), new.broker.sessions_kept()), (0, 0));
+    assert_eq!((sessions.count(), new.broker.sessions.sessions_kept()), (0, 0));
 }

@@ -69,7 +69,7 @@ impl World {
     pub(crate) fn connecting(&self, client: &str) -> Connecting {
         let broker = self.broker.clone();
         let request = request(client);
-        Box::pin(async move { broker.connect(request, peer()).await })
+        Box::pin(async move { broker.connector.connect(request, peer()).await })
     }
 
     pub(crate) async fn connect(&self, client: &str) -> HeldClaim {
@@ -82,31 +82,31 @@ impl World {
 
     pub(crate) fn subscribe(&self, held: &HeldClaim, filter: &str) {
         let requested = requested(filter);
-        let answers = now(self.broker.subscribe(held.connection(), None, &[], &[(requested, None)]));
+        let answers = now(self.broker.subscriber.subscribe(held.connection(), None, &[], &[(requested, None)]));
         assert!(matches!(answers[..], [SubscribeAnswer::Granted { .. }]), "{answers:?}");
     }
 
     pub(crate) fn subscribe_at(&self, held: &HeldClaim, filter: &str, qos: QoS) {
         let requested = RequestedSubscription { qos, ..requested(filter) };
-        let answers = now(self.broker.subscribe(held.connection(), None, &[], &[(requested, None)]));
+        let answers = now(self.broker.subscriber.subscribe(held.connection(), None, &[], &[(requested, None)]));
         assert!(matches!(answers[..], [SubscribeAnswer::Granted { .. }]), "{answers:?}");
     }
 
     /// A CONNECT whose session is kept for so many seconds.
     pub(crate) async fn connect_for(&self, client: &str, clean_start: bool, session_expiry_s: u32) -> HeldClaim {
         let request = ConnectRequest { clean_start, session_expiry_s, ..request(client) };
-        self.broker.connect(request, peer()).await.unwrap()
+        self.broker.connector.connect(request, peer()).await.unwrap()
     }
 
     /// A client that asks to be held to nothing.
     pub(crate) async fn connect_without_keep_alive(&self, client: &str) -> HeldClaim {
         let request = ConnectRequest { keep_alive_s: 0, ..request(client) };
-        self.broker.connect(request, peer()).await.unwrap()
+        self.broker.connector.connect(request, peer()).await.unwrap()
     }
 
     /// A publish that needs no other node's answer.
     pub(crate) fn publish(&self, from: &Arc<Connection>, message: &Arc<Message>) -> PublishVerdict {
-        match self.broker.publish(from, message, None) {
+        match self.broker.publisher.publish(from, message, None) {
             Published::Now(verdict) => verdict,
             Published::Later(_) | Published::First(_) => panic!("nobody is waited for"),
         }
@@ -114,9 +114,9 @@ impl World {
 
     /// Subscribes and asks for what is retained, as the machine of a connection does.
     pub(crate) fn subscribe_for_retained(&self, held: &HeldClaim, id: Option<NonZeroU32>, filter: &str) {
-        let answers = now(self.broker.subscribe(held.connection(), id, &[], &[(requested(filter), None)]));
+        let answers = now(self.broker.subscriber.subscribe(held.connection(), id, &[], &[(requested(filter), None)]));
         assert!(matches!(answers[..], [SubscribeAnswer::Granted { .. }]), "{answers:?}");
-        self.broker.send_retained(held.connection(), id, vec![requested(filter)]);
+        self.broker.retained.send_retained(held.connection(), id, vec![requested(filter)]);
     }
 }
 

@@ -26,7 +26,7 @@ impl Engine {
         if open.is_none() {
             self.asking = Some(Box::new(Asking::from(&asked)));
         }
-        match self.broker.begin_authentication(&asked, &self.peer, open) {
+        match self.broker.authorizer.begin_authentication(&asked, &self.peer, open) {
             Ok(exchange) => {
                 self.ask(exchange, data);
                 None

@@ -27,9 +27,9 @@ impl Engine {
         if let Some(receipt) = self.slowed.take().and_then(|slowed| slowed.receipt())
             && let Some(connection) = self.outbound.connection()
         {
-            self.broker.settle_late(connection, receipt, PublishVerdict::Failed);
+            self.broker.publisher.settle_late(connection, receipt, PublishVerdict::Failed);
         }
-        let farewell_waits = self.outbound.farewell(&ending, self.broker.elsewhere());
+        let farewell_waits = self.outbound.farewell(&ending, self.broker.drainer.elsewhere());
         self.outbound.gate.close();
         if ending.reason.is_said_by_client()
             && let Some(held) = self.held.take()
@@ -61,7 +61,7 @@ impl Engine {
                 drop(self);
                 settle(&broker, &connection, verdicts).await;
                 if let Some(PendingStep::Publish { receipt: Some(receipt), steps, .. }) = first.map(|first| *first) {
-                    broker.settle_late(&connection, receipt, Published::First(steps).verdict().await);
+                    broker.publisher.settle_late(&connection, receipt, Published::First(steps).verdict().await);
                 }
             }
             None => {
@@ -91,7 +91,7 @@ impl Engine {
 
 async fn settle(broker: &Broker, connection: &Connection, verdicts: Verdicts) {
     for (receipt, published) in verdicts.into_exactly_once() {
-        broker.settle_late(connection, receipt, published.verdict().await);
+        broker.publisher.settle_late(connection, receipt, published.verdict().await);
     }
 }
 

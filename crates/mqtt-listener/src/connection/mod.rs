@@ -125,7 +125,7 @@ impl Engine {
     }
 
     pub(crate) fn now(&self) -> BootTime {
-        self.broker.lease().now()
+        self.broker.lease.now()
     }
 
     pub(crate) fn rearm(&mut self) {
@@ -137,7 +137,7 @@ impl Engine {
     }
 
     pub(crate) fn closing_order(&self) -> Order {
-        if self.broker.is_draining() { Order::Shutdown } else { Order::NodeLost }
+        if self.broker.sockets.is_draining() { Order::Shutdown } else { Order::NodeLost }
     }
 
     /// One event and all that follows from it. While a subscription is made, live messages wait for what is retained.
@@ -162,7 +162,7 @@ impl Engine {
                 // The machine asks for nothing after it.
                 Effect::Admit(request) => return Step::Admit(request),
                 Effect::LimitReached(limit) => {
-                    self.broker.limit_reached(limit);
+                    self.broker.publisher.limit_reached(limit);
                     None
                 }
                 Effect::BeginAuthentication(asked) => self.begin_authentication(*asked),
@@ -177,7 +177,7 @@ impl Engine {
                 }
                 Effect::SendRetained { subscription_id, filters } => {
                     if let Some(connection) = self.outbound.connection() {
-                        self.broker.send_retained(connection, subscription_id, filters);
+                        self.broker.retained.send_retained(connection, subscription_id, filters);
                     }
                     None
                 }
@@ -205,7 +205,7 @@ impl Engine {
                 });
                 // A later connection has the session, or another node asks for it: the verdict is still owed to that.
                 if let Some((receipt, verdict)) = verdict.filter(|_| !is_held) {
-                    self.broker.settle_late(connection, receipt, verdict);
+                    self.broker.publisher.settle_late(connection, receipt, verdict);
                 }
                 effects
             }
@@ -222,7 +222,7 @@ impl Engine {
         let io = &self.outbound.io;
         let result = tokio::select! {
             biased;
-            result = self.broker.connect_as(*request, self.peer.clone(), proved) => result,
+            result = self.broker.connector.connect_as(*request, self.peer.clone(), proved) => result,
             () = self.closing.closing() => return Event::Order(self.closing_order()),
             () = poll_fn(|cx| poll_ended(io, cx)) => return Event::PeerGone,
         };
@@ -285,7 +285,7 @@ impl Engine {
             // Only a message may be left out (MQTT-3.1.2-25): for anything else the client would wait for ever.
             Err(NotSent::TooLarge) => {
                 let Outgoing::Publish(publish) = outgoing else { return Some(Event::AnswerTooLarge) };
-                self.broker.dropped_too_large();
+                self.broker.publisher.dropped_too_large();
                 if let Some(connection) = self.outbound.connection() {
                     connection.with_session(|session| session.map(|session| session.not_sent(publish)));
                 }

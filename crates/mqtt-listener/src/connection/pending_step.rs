@@ -57,7 +57,7 @@ impl Engine {
         user: &[(String, String)],
         filters: Vec<(RequestedSubscription, Option<ReasonCode>)>,
     ) -> Option<Event> {
-        let subscribed = self.broker.subscribe(self.outbound.connection()?, subscription_id, user, &filters);
+        let subscribed = self.broker.subscriber.subscribe(self.outbound.connection()?, subscription_id, user, &filters);
         let filters = filters.into_iter().map(|(requested, _)| requested).collect();
         match subscribed {
             Subscribed::Now(answers) => Some(Event::Subscribed { packet_id, subscription_id, filters, answers }),
@@ -104,13 +104,13 @@ pub(crate) struct HoldingBack {
 
 impl HoldingBack {
     pub(crate) fn new(broker: &Arc<Broker>, connection: &Arc<Connection>) -> Self {
-        broker.hold_back(connection);
+        broker.retained.hold_back(connection);
         HoldingBack { broker: broker.clone(), connection: connection.clone() }
     }
 }
 
 impl Drop for HoldingBack {
     fn drop(&mut self) {
-        self.broker.let_go(&self.connection);
+        self.broker.retained.let_go(&self.connection);
     }
 }

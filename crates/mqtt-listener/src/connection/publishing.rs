@@ -42,7 +42,7 @@ impl Slowed {
 impl Engine {
     pub(crate) fn publish(&mut self, message: &Arc<Message>, receipt: Option<Receipt>) -> Option<Event> {
         self.queue_full_retries = 0;
-        let published = self.broker.publish(self.outbound.connection()?, message, receipt);
+        let published = self.broker.publisher.publish(self.outbound.connection()?, message, receipt);
         self.published(message, receipt, published)
     }
 
@@ -68,7 +68,7 @@ impl Engine {
             return None;
         }
         if matches!(published, Published::Now(PublishVerdict::OverQuota { .. })) {
-            self.broker.dropped_over_quota();
+            self.broker.publisher.dropped_over_quota();
         }
         let receipt = receipt?;
         let verdict = self.verdicts.now_or_later(receipt, published)?;
@@ -80,7 +80,7 @@ impl Engine {
         match published {
             Published::Now(PublishVerdict::OverQuota { retry_after_ms }) => {
                 let connection = self.outbound.connection()?.clone();
-                Some(Box::pin(self.broker.clone().room_to_publish(connection, *retry_after_ms)))
+                Some(Box::pin(self.broker.publisher.clone().room_to_publish(connection, *retry_after_ms)))
             }
             Published::Now(PublishVerdict::QueueFull { may_have_happened: false })
                 if self.queue_full_retries < QUEUE_FULL_RETRIES_MAX =>
@@ -99,11 +99,11 @@ impl Engine {
         let connection = self.outbound.connection()?;
         match what {
             Waiting::Publish(message, receipt) => {
-                let published = self.broker.publish_again(connection, &message, Some(receipt));
+                let published = self.broker.publisher.publish_again(connection, &message, Some(receipt));
                 self.published(&message, Some(receipt), published)
             }
             Waiting::Unsubscribe(packet_id, filters, user) => {
-                let answers = self.broker.unsubscribe_again(connection, &filters, &user);
+                let answers = self.broker.subscriber.unsubscribe_again(connection, &filters, &user);
                 self.unsubscribed(packet_id, answers)
             }
         }
@@ -116,10 +116,10 @@ impl Engine {
         filters: Vec<String>,
         user: UserProperties,
     ) -> Option<Event> {
-        let answers = match self.broker.unsubscribe(self.outbound.connection()?, &filters, &user) {
+        let answers = match self.broker.subscriber.unsubscribe(self.outbound.connection()?, &filters, &user) {
             Ok(answers) => answers,
             Err(OverRate { retry_after_ms }) if self.session.is_slowed_by_not_reading() => {
-                let until = Box::pin(self.broker.clone().room_to_unsubscribe(retry_after_ms));
+                let until = Box::pin(self.broker.subscriber.clone().room_to_unsubscribe(retry_after_ms));
                 self.slowed = Some(Box::new(Slowed { what: Waiting::Unsubscribe(packet_id, filters, user), until }));
                 return None;
             }

@@ -19,11 +19,11 @@ async fn b_062_b_081_the_loser_of_a_takeover_is_told_in_mqtt_5_and_closed_in_mqt
         // DISCONNECT may leave out its property length (MQTT 5.0, 3.14.2.2.1).
         assert!(rest == farewell || (!farewell.is_empty() && rest == b"\xe0\x01\x8e"), "{rest:02x?}");
         new.is_alive().await;
-        until("only one connection to be left", || world.broker.connections() == 1).await;
-        assert_eq!(world.broker.sessions_online(), 1);
+        until("only one connection to be left", || world.broker.sockets.count() == 1).await;
+        assert_eq!(world.broker.sessions.sessions_online(), 1);
         new.send(b"\xe0\x00").await;
         new.closed().await;
-        until("no connection to be left", || world.broker.connections() == 0).await;
+        until("no connection to be left", || world.broker.sockets.count() == 0).await;
     }
 }
 
@@ -31,10 +31,10 @@ async fn b_062_b_081_the_loser_of_a_takeover_is_told_in_mqtt_5_and_closed_in_mqt
 async fn a_kicked_client_is_told_0x98() {
     let world = World::new().await;
     let mut raw = world.connect(&v5("a", 60)).await;
-    world.broker.claim_ended(&ClientId::new("a").unwrap(), rollcall_types::Epoch(1), EndingKind::Kicked);
+    world.broker.connections.claim_ended(&ClientId::new("a").unwrap(), rollcall_types::Epoch(1), EndingKind::Kicked);
     let rest = raw.rest().await;
     assert!(rest == b"\xe0\x01\x98" || rest == b"\xe0\x02\x98\x00", "{rest:02x?}");
-    until("the socket to be counted out", || world.broker.connections() == 0).await;
+    until("the socket to be counted out", || world.broker.sockets.count() == 0).await;
     assert_eq!(world.store.released(), vec![], "the claim is over already");
 }
 
@@ -44,7 +44,7 @@ async fn what_a_client_still_sends_after_its_farewell_does_not_reset_the_connect
     let mut raw = world.connect(&v5("a", 60)).await;
     raw.send(b"\x36\x03\x00\x01t").await;
     assert_eq!(raw.rest().await, b"\xe0\x01\x81");
-    until("the socket to be counted out", || world.broker.connections() == 0).await;
+    until("the socket to be counted out", || world.broker.sockets.count() == 0).await;
     // A reset would come back at once and fail the next.
     for _ in 0..3 {
         raw.send(b"\xc0\x00").await;
@@ -70,7 +70,7 @@ async fn after_the_lease_not_a_byte_is_sent_even_before_anybody_closes() {
     let world = World::new().await;
     let mut raw = world.subscriber(&v311("a", 60)).await;
     world.lease.lose();
-    world.broker.deliver_local(message("t", vec![1]));
+    world.broker.delivery.deliver_local(message("t", vec![1]));
     raw.closed().await;
     let pinging = World::new().await;
     let mut raw = pinging.connect(&v311("a", 60)).await;
@@ -86,7 +86,7 @@ async fn bytes_that_wait_for_a_slow_client_do_not_reach_it_after_the_lease() {
     // More than all buffers on the way hold: some of it waits in this process.
     let payload = vec![7; 900 * 1024];
     for _ in 0..40 {
-        world.broker.deliver_local(message("t", payload.clone()));
+        world.broker.delivery.deliver_local(message("t", payload.clone()));
     }
     // Wait until the kernel takes no more: what has arrived does not grow any more.
     let mut arrived = 0;
@@ -103,7 +103,7 @@ async fn bytes_that_wait_for_a_slow_client_do_not_reach_it_after_the_lease() {
     let rest = raw.rest().await;
     assert!(rest.len() >= arrived && rest.len() < 40 * payload.len(), "what the kernel had, and no more");
     assert_ne!(rest.len() % (payload.len() + 7), 0, "the packet under way was cut short");
-    until("the socket to be counted out", || world.broker.connections() == 0).await;
+    until("the socket to be counted out", || world.broker.sockets.count() == 0).await;
 }
 
 #[tokio::test]
@@ -112,13 +112,13 @@ async fn close_all_ends_sockets_with_and_without_a_claim() {
     let mut with = world.connect(&v5("a", 60)).await;
     let mut without = world.open().await;
     let mut upgrading = Raw::open(world.ws()).await;
-    until("three sockets", || world.broker.connections() == 3).await;
+    until("three sockets", || world.broker.sockets.count() == 3).await;
     world.lease.lose();
-    world.broker.close_all(DisconnectReason::NodeLost);
+    world.broker.drainer.close_all(DisconnectReason::NodeLost);
     with.closed().await;
     without.closed().await;
     upgrading.closed().await;
-    assert!(world.broker.all_closed(PATIENCE).await);
+    assert!(world.broker.drainer.all_closed(PATIENCE).await);
 }
 
 #[tokio::test]
@@ -127,8 +127,8 @@ async fn a_drain_tells_mqtt_5_clients_and_refuses_new_ones() {
     let mut five = world.connect(&v5("a", 60)).await;
     let mut three = world.connect(&v311("b", 60)).await;
     let mut silent = world.open().await;
-    until("three sockets", || world.broker.connections() == 3).await;
-    let report = world.broker.drain(Duration::from_millis(800), Order::Shutdown, Some("n2:1883".into())).await;
+    until("three sockets", || world.broker.sockets.count() == 3).await;
+    let report = world.broker.drainer.drain(Duration::from_millis(800), Order::Shutdown, Some("n2:1883".into())).await;
     assert_eq!((report.notified, report.left, report.released), (2, 0, true));
     let rest = five.rest().await;
     assert_eq!(rest, b"\xe0\x0c\x8b\x0a\x1c\x00\x07n2:1883", "with a server reference");
@@ -186,7 +186,7 @@ async fn shutdown_stops_listening_and_drops_what_is_left() {
     listeners.shutdown().await;
     assert!(tokio::net::TcpStream::connect(address).await.is_err());
     raw.closed().await;
-    until("the socket to be counted out", || broker.connections() == 0).await;
+    until("the socket to be counted out", || broker.sockets.count() == 0).await;
     assert_eq!(store.released().len(), 1, "even a dropped task gives its claim back");
 }
 

@@ -32,7 +32,7 @@ async fn the_three_versions_connect_on_one_port_each_with_its_connack() {
         until("the release", || world.store.released().len() == ends).await;
         assert_eq!(world.store.released()[ends - 1].1, DisconnectReason::Normal);
     }
-    until("all sockets to be counted out", || world.broker.connections() == 0).await;
+    until("all sockets to be counted out", || world.broker.sockets.count() == 0).await;
 }
 
 #[tokio::test]
@@ -46,10 +46,10 @@ async fn no_connack_is_sent_before_the_claim_is_committed() {
     let mut byte = [0];
     let early = tokio::time::timeout(std::time::Duration::from_millis(100), raw.0.peek(&mut byte)).await;
     assert!(early.is_err(), "not a byte");
-    assert_eq!((world.broker.connections(), world.broker.connections_pending()), (1, 1));
+    assert_eq!((world.broker.sockets.count(), world.broker.sockets.pending()), (1, 1));
     world.store.answer();
     assert_eq!(raw.exactly(6).await, b"\x20\x02\x00\x00\xd0\x00");
-    assert_eq!((world.broker.connections(), world.broker.connections_pending()), (1, 0));
+    assert_eq!((world.broker.sockets.count(), world.broker.sockets.pending()), (1, 0));
 }
 
 #[tokio::test]
@@ -129,7 +129,7 @@ async fn each_refusal_is_told_in_the_code_of_its_version_and_the_connection_clos
     told(0x9F, 3, "connect rate").await;
     world.lease.lose();
     told(0x88, 3, "not serving").await;
-    until("all sockets to be counted out", || world.broker.connections() == 0).await;
+    until("all sockets to be counted out", || world.broker.sockets.count() == 0).await;
     assert_eq!(world.store.released(), vec![]);
 }
 
@@ -142,9 +142,9 @@ async fn a_client_that_goes_away_while_its_claim_waits_holds_nothing() {
     until("the claim", || world.store.asked() == 1).await;
     drop(raw);
     until("the claim to be given up", || world.store.abandoned.load(Ordering::SeqCst) == 1).await;
-    until("the socket to be counted out", || world.broker.connections() == 0).await;
+    until("the socket to be counted out", || world.broker.sockets.count() == 0).await;
     world.store.answer();
-    assert_eq!(world.broker.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.sessions_online(), 0);
 }
 
 #[tokio::test]

@@ -52,8 +52,8 @@ async fn a_lost_lease_closes_a_client_that_leaves_at_once() {
     for ends_its_side in [false, true] {
         let mut raw = left(&world, ends_its_side).await;
         world.lease.lose();
-        world.broker.close_all(DisconnectReason::NodeLost);
-        assert!(world.broker.all_closed(Duration::from_millis(1000)).await, "without an answer to its release");
+        world.broker.drainer.close_all(DisconnectReason::NodeLost);
+        assert!(world.broker.drainer.all_closed(Duration::from_millis(1000)).await, "without an answer to its release");
         raw.closed().await;
         world.store.answer();
         world.lease.begin_next();
@@ -83,11 +83,11 @@ async fn a_disconnect_counts_while_messages_are_on_their_way_to_the_client() {
     for number in 0..100 {
         let mut raw = world.subscriber(&v311("a", 60)).await;
         raw.send(DISCONNECT).await;
-        world.broker.deliver_local(message("t", vec![0; 100]));
+        world.broker.delivery.deliver_local(message("t", vec![0; 100]));
         // Resets the connection, with a message unread.
         drop(raw);
         while world.store.released().len() <= number {
-            world.broker.deliver_local(message("t", vec![0; 100]));
+            world.broker.delivery.deliver_local(message("t", vec![0; 100]));
             tokio::task::yield_now().await;
         }
         assert_eq!(world.store.released()[number].1, DisconnectReason::Normal, "connection {number}");

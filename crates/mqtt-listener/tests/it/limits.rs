@@ -14,10 +14,10 @@ async fn over(world: &World, rates: &[Rated]) {
 #[tokio::test]
 async fn a_connection_too_many_gets_0x97_and_one_too_soon_0x9f_and_mqtt_3_return_code_3() {
     let world = World::new().await;
-    world.broker.set_instance_limits(0, usize::MAX);
+    world.broker.limits.set_shares(0, usize::MAX);
     assert_eq!(world.refused(&v5("c", 60)).await[..4], [0x20, 3, 0, 0x97]);
     assert_eq!(world.refused(&v311("c", 60)).await, [0x20, 2, 0, 3]);
-    world.broker.set_instance_limits(usize::MAX, usize::MAX);
+    world.broker.limits.set_shares(usize::MAX, usize::MAX);
     over(&world, &[Rated::Connects]).await;
     assert_eq!(world.refused(&v5("c", 60)).await[..4], [0x20, 3, 0, 0x9F]);
     assert_eq!(world.refused(&v31("c", 60)).await, [0x20, 2, 0, 3]);
@@ -31,9 +31,9 @@ async fn a_subscription_too_many_or_too_soon_gets_0x97_and_mqtt_3_0x80() {
     let (mut newer, mut older) = (world.connect(&v5("n", 60)).await, world.connect(&v311("o", 60)).await);
     for limit in ["level", "rate"] {
         if limit == "level" {
-            world.broker.set_instance_limits(usize::MAX, 0);
+            world.broker.limits.set_shares(usize::MAX, 0);
         } else {
-            world.broker.set_instance_limits(usize::MAX, usize::MAX);
+            world.broker.limits.set_shares(usize::MAX, usize::MAX);
             over(&world, &[Rated::Subscribes]).await;
         }
         newer.send(&subscribe_v5("t")).await;

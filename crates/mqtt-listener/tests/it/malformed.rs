@@ -14,7 +14,7 @@ async fn what_is_no_connect_is_closed_without_an_answer() {
         raw.send(bytes).await;
         raw.closed().await;
     }
-    until("all sockets to be counted out", || world.broker.connections() == 0).await;
+    until("all sockets to be counted out", || world.broker.sockets.count() == 0).await;
     assert_eq!(world.store.asked(), 0);
 }
 

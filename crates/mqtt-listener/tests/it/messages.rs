@@ -164,7 +164,7 @@ async fn a_slow_reader_loses_messages_and_keeps_its_connection_and_others_lose_n
         }
     }
     assert!((1000..3000).contains(&received), "{received}");
-    until("all to be there still", || world.broker.connections() == 3).await;
+    until("all to be there still", || world.broker.sockets.count() == 3).await;
 }
 
 #[tokio::test]

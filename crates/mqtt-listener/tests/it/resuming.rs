@@ -37,10 +37,10 @@ async fn connect(world: &World, connect: &[u8], session_present: bool) -> Raw {
 }
 
 async fn leave(world: &World, mut raw: Raw, last: &[u8]) {
-    let before = world.broker.sessions_online();
+    let before = world.broker.sessions.sessions_online();
     raw.send(last).await;
     drop(raw);
-    until("it to have left", || world.broker.sessions_online() < before).await;
+    until("it to have left", || world.broker.sessions.sessions_online() < before).await;
 }
 
 #[tokio::test]

@@ -148,7 +148,7 @@ pub(crate) async fn follow(
             if let Some(certificates) = &certificates {
                 certificates.set_registered(devices::active_authorities(&replication));
             }
-            broker.access_changed().await;
+            broker.access.access_changed().await;
         }
         tokio::select! {
             biased;
@@ -160,5 +160,5 @@ pub(crate) async fn follow(
 
 /// Sees to it that sessions which are away keep to the policies, too.
 pub(crate) async fn watch_away(accounts: Arc<ReplicatedAccounts>, broker: Arc<Broker>, stop: CancellationToken) {
-    stop.run_until_cancelled(broker.watch_away_sessions(|| accounts.catch_up())).await;
+    stop.run_until_cancelled(broker.access.watch_away_sessions(|| accounts.catch_up())).await;
 }

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use rollcall_broker::Broker;
+use rollcall_broker::SessionEvents;
 use rollcall_cluster::{CertificateState, ClusterChange, ClusterOutcome, ClusterState, DeviceCertificate};
 use rollcall_contracts::{
     CannotSay, CertificateEvent, CertificateOutcome, DeviceRegistry, FINGERPRINT_BYTES, certificate_id,
@@ -147,9 +147,9 @@ pub(crate) struct DeviceEvent {
 }
 
 /// Hands the events to the broker, until dropped.
-pub(crate) async fn publish_events(mut events: mpsc::Receiver<DeviceEvent>, broker: Arc<Broker>) {
+pub(crate) async fn publish_events(mut events: mpsc::Receiver<DeviceEvent>, session_events: Arc<SessionEvents>) {
     while let Some(DeviceEvent { outcome, client_id, id, device }) = events.recv().await {
-        broker.publish_certificate_event(&CertificateEvent {
+        session_events.publish_certificate_event(&CertificateEvent {
             outcome,
             client_id: &client_id,
             id: &id,

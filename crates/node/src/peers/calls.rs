@@ -26,8 +26,8 @@ impl PeerHandler for PeerCalls {
     async fn handle(&self, call: PeerCall) -> Result<Bytes, String> {
         let Parts { member, streams, .. } = self.parts()?;
         match Kind::from_number(call.kind) {
-            Some(Kind::PointToPoint) => answer_point_to_point(&member.broker, &call.payload).await,
-            Some(Kind::KeepAlive) => answer_keep_alive(&member.broker, &call.payload).await,
+            Some(Kind::PointToPoint) => answer_point_to_point(&member.broker.point_to_point, &call.payload).await,
+            Some(Kind::KeepAlive) => answer_keep_alive(&member.broker.clients, &call.payload).await,
             Some(Kind::Stream) => streams.answer(call.from, call.payload),
             _ => member.handle(call).await,
         }

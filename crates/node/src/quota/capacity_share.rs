@@ -4,7 +4,7 @@
 //! What does not belong here: who gets how many (`quota`), heartbeats (`controller`), refusing (`broker`).
 
 use parking_lot::Mutex;
-use rollcall_broker::Broker;
+use rollcall_broker::InstanceLimits;
 use rollcall_contracts::{CapacityLimit, LevelUse, OfCapacities};
 use std::{
     sync::Arc,
@@ -22,7 +22,7 @@ const ANSWERS_WAITED_FOR: u32 = 20;
 
 /// See the module.
 pub(crate) struct CapacityShare {
-    broker: Arc<Broker>,
+    usage: Arc<InstanceLimits>,
     /// The instance's limits as this node is configured; 0: none.
     limits: OfCapacities<u32>,
     state: Mutex<State>,
@@ -52,11 +52,11 @@ struct Part {
 
 impl CapacityShare {
     /// Where there is a limit, nobody is let in before the first grant.
-    pub(crate) fn new(limits: OfCapacities<u32>, even: OfCapacities<u32>, broker: Arc<Broker>) -> Self {
+    pub(crate) fn new(limits: OfCapacities<u32>, even: OfCapacities<u32>, usage: Arc<InstanceLimits>) -> Self {
         let now = Instant::now();
         let levels = even.map(|even| Part { at_most: 0, even, is_even: false, before: 0, asked: 0, asked_at: now });
         let state = Mutex::new(State { levels, since: now, answers: 0 });
-        let levels = CapacityShare { broker, limits, state };
+        let levels = CapacityShare { usage, limits, state };
         levels.put_in_force(&levels.state.lock());
         levels
     }
@@ -86,7 +86,7 @@ impl CapacityShare {
         }
         let mut said = OfCapacities::default();
         for (place, level) in CapacityLimit::ALL.into_iter().enumerate() {
-            let (held, asked) = self.broker.instance_use(level);
+            let (held, asked) = self.usage.instance_use(level);
             let part = &mut state.levels[place];
             if counted {
                 let came = u32::try_from(asked - part.before).unwrap_or(u32::MAX);
@@ -140,6 +140,6 @@ impl CapacityShare {
             0 => usize::MAX,
             _ => state.levels[place].at_most as usize,
         };
-        self.broker.set_instance_limits(most(0), most(1));
+        self.usage.set_shares(most(0), most(1));
     }
 }

@@ -34,24 +34,24 @@ impl FeedReader {
     /// A will is due. Where a claim has displaced its connection, it is for the node of that claim to publish.
     fn will_due(&self, partition: PartitionId, entry: &FeedEntry, next: Option<&Arc<FeedEntry>>) {
         let Transition::WillDue(will) = &entry.transition else { return };
-        let Some(message) = self.broker.authorized_will(&entry.client_id, will).map(Arc::new) else {
+        let Some(message) = self.broker.wills.authorized_will(&entry.client_id, will).map(Arc::new) else {
             if self.groups.handle(GroupId::partition(partition)).is_some_and(|own| own.is_leader()) {
-                self.broker.count_unauthorized_will(&entry.client_id);
+                self.broker.wills.count_unauthorized_will(&entry.client_id);
             }
             return;
         };
         // Releases that do not read this version leave it to everybody.
         let next = next.filter(|_| self.groups.writes(LIVENESS_FORMAT_VERSION));
         match next.filter(|next| has_fired(next, entry)).map(|claim| claim.owner.node) {
-            Some(node) if node == self.me => self.broker.will_of_displaced(&entry.client_id, message),
+            Some(node) if node == self.me => self.broker.wills.will_of_displaced(&entry.client_id, message),
             Some(_) => {}
             None => {
-                self.broker.note_due_will(partition, entry, &message);
+                self.broker.wills.note_due_will(partition, entry, &message);
                 // The leader keeps it for all; a will due while leadership changes may not be retained.
                 let leader = self.groups.handle(GroupId::partition(partition)).is_some_and(|own| own.is_leader());
-                self.broker.will_due(&entry.client_id, &message, leader);
+                self.broker.wills.will_due(&entry.client_id, &message, leader);
                 if leader && Mutant::WillFiredByLeaderToo.is_on() {
-                    self.broker.will_due(&entry.client_id, &message, leader);
+                    self.broker.wills.will_due(&entry.client_id, &message, leader);
                 }
             }
         }
@@ -71,14 +71,14 @@ impl FeedSink for FeedReader {
                         // This node's own release.
                         _ => continue,
                     };
-                    self.broker.claim_ended(&entry.client_id, entry.epoch, how);
+                    self.broker.connections.claim_ended(&entry.client_id, entry.epoch, how);
                 }
                 Transition::WillDue(_) => match entries.get(place + 1) {
                     Some(next) => self.will_due(partition, entry, Some(next)),
                     // What comes next says whose it is to publish.
                     None => drop(self.held_wills.lock().insert(partition, Arc::clone(entry))),
                 },
-                Transition::Connected => self.broker.observe_claim(partition, entry),
+                Transition::Connected => self.broker.claims.observe_claim(partition, entry),
                 Transition::Disconnected(_) => {}
             }
         }

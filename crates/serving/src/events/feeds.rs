@@ -118,7 +118,7 @@ impl EventFeeds {
         let from = followed.borrow().map(|followed| followed.from);
         if from.is_none() && self.is_wanted() {
             // Nobody could be asked for this feed when the first clients were let in.
-            self.broker.events_missing(MissingEvents { partition, from: None, to: position });
+            self.broker.events.events_missing(MissingEvents { partition, from: None, to: position });
         }
         followed.send_replace(Some(Followed { from: from.unwrap_or(position), reached: position }));
     }
@@ -179,7 +179,7 @@ impl EventFeeds {
     }
 
     fn is_wanted(&self) -> bool {
-        [EventKind::Connected, EventKind::Disconnected].iter().any(|kind| self.broker.wants_event(kind.topic()))
+        [EventKind::Connected, EventKind::Disconnected].iter().any(|kind| self.broker.events.wants_event(kind.topic()))
     }
 
     /// Delivers the next entries; the cursor behind them.
@@ -191,7 +191,7 @@ impl EventFeeds {
         if gap {
             metrics::counter!(MISSED).increment(1);
             tracing::warn!(%partition, "events are no longer kept; their subscribers are told so");
-            self.broker.events_missing(MissingEvents { partition, from: Some(from), to: last });
+            self.broker.events.events_missing(MissingEvents { partition, from: Some(from), to: last });
             return last;
         }
         if let Some(last) = entries.last() {
@@ -207,10 +207,10 @@ impl EventFeeds {
         let node = self.groups.name_of(entry.owner.node);
         let Some(event) = ClientEvent::of(partition, entry, node.as_ref()) else { return };
         let topic = event.kind().topic();
-        if !self.broker.wants_event(topic) {
+        if !self.broker.events.wants_event(topic) {
             return;
         }
-        let Some(eased) = self.broker.deliver_event(topic, &entry.client_id, event.to_json()) else { return };
+        let Some(eased) = self.broker.events.deliver_event(topic, &entry.client_id, event.to_json()) else { return };
         let began = Instant::now();
         let most = patience.at(began);
         // Whoever is not waited for any more loses what its queue has no room for, and can detect that by prev_epoch.

@@ -123,7 +123,7 @@ impl Taker {
         let Portion { entries, through } = Portion::of(&read, cursor);
         if read.gap {
             if self.look(|state, _| state.wants(EventsGap::TOPIC))? {
-                take.messages.push(self.broker.gap_to_take(MissingEvents {
+                take.messages.push(self.broker.events.gap_to_take(MissingEvents {
                     partition,
                     from: Some(cursor),
                     to: through,
@@ -149,7 +149,7 @@ impl Taker {
             });
             event_topics().map(|topic| Interest { plain: state.wants(topic), shared: state.wants_shared(topic) })
         })?;
-        if (connected.shared || disconnected.shared) && !self.broker.knows_event_recipients().await {
+        if (connected.shared || disconnected.shared) && !self.broker.events.knows_event_recipients().await {
             return None;
         }
         for entry in entries {
@@ -158,8 +158,8 @@ impl Taker {
                 Transition::Disconnected(_) => self.event(partition, entry, disconnected),
                 Transition::WillDue(will) => {
                     take.over.push((entry.client_id.clone(), entry.epoch));
-                    let message = self.broker.authorized_will(&entry.client_id, will);
-                    message.map(|message| Broker::will_to_take(&entry.client_id, &message))
+                    let message = self.broker.wills.authorized_will(&entry.client_id, will);
+                    message.map(|message| rollcall_broker::Wills::will_to_take(&entry.client_id, &message))
                 }
             });
         }
@@ -178,9 +178,9 @@ impl Taker {
         let node = self.replication.groups().name_of(entry.owner.node);
         let event = ClientEvent::of(partition, entry, node.as_ref())?;
         let topic = event.kind().topic();
-        let chosen = shared.then(|| self.broker.event_recipients(self.group, topic, &entry.client_id));
+        let chosen = shared.then(|| self.broker.events.event_recipients(self.group, topic, &entry.client_id));
         let to = Recipients { plain, ..chosen.unwrap_or_default() };
-        (plain || !to.shared.is_empty()).then(|| Broker::event_to_take(topic, event.to_json(), to))
+        (plain || !to.shared.is_empty()).then(|| rollcall_broker::Events::event_to_take(topic, event.to_json(), to))
     }
 
     /// Waits for connected subscribers that are slow, as the feeds do for those without an inbox.
@@ -204,7 +204,7 @@ impl Taker {
         handle.leading_term().filter(|term| *term == self.term)?;
         let outcome = self.replication.inboxes().housekeep(self.group, Housekeeping::Take(Box::new(take))).await;
         let Ok(Outcome::TakenThrough(bookmark, ended)) = outcome else { return None };
-        self.broker.sessions_ended(ended);
+        self.broker.session_events.sessions_ended(ended);
         (bookmark == Some(through)).then_some(())
     }
 

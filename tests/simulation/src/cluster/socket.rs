@@ -76,13 +76,13 @@ struct Accepted {
 
 impl Accepted {
     async fn serve(mut self, broker: Arc<Broker>, request: ConnectRequest) {
-        let (mut closing, _counted) = (broker.closing_signal(), broker.socket_opened());
+        let (mut closing, _counted) = (broker.sockets.closing_signal(), broker.sockets.open());
         let peer = SocketAddr::from(([10, 0, 0, 1], u16::try_from(self.socket).unwrap()));
         let connected = tokio::select! {
             biased;
             () = closing.closing() => return,
             _ = self.from_client.recv() => return,
-            connected = broker.connect(request, peer) => connected,
+            connected = broker.connector.connect(request, peer) => connected,
         };
         let Some(held) = connected.ok().filter(|held| held.connection().may_send()) else { return };
         self.journal.note(Event::Connack { socket: self.socket, connection: Arc::clone(held.connection()) });
@@ -94,7 +94,7 @@ impl Accepted {
             retain_as_published: false,
             retain_handling: RetainHandling::AtSubscribe,
         };
-        drop(broker.subscribe(held.connection(), None, &[], &[(wills, None)]));
+        drop(broker.subscriber.subscribe(held.connection(), None, &[], &[(wills, None)]));
         let cause = self.converse(held.connection()).await;
         self.finish(held, ending(cause, Phase::Open, Some(Protocol::V5)).reason, closing).await;
     }

@@ -19,7 +19,7 @@ fn with_board(config: BrokerConfig) -> (World, Arc<FakeBoard>) {
 
 fn later(world: &World, held: &HeldClaim, filters: &[&str]) -> LaterAnswers {
     let filters: Vec<_> = filters.iter().map(|filter| (requested(filter), None)).collect();
-    match world.broker.subscribe(held.connection(), None, &[], &filters) {
+    match world.broker.subscriber.subscribe(held.connection(), None, &[], &filters) {
         Subscribed::Later(answers) => answers,
         Subscribed::Now(answers) => panic!("nobody was waited for: {answers:?}"),
     }
@@ -41,7 +41,7 @@ async fn each_coming_and_going_is_told_once() {
     assert_eq!(board.told(), ["+x/+", "+x/+", "$share/g/x 1"], "two sessions, and one member");
     let filters = ["x/+".to_owned(), "y".to_owned()];
     assert_eq!(
-        world.broker.unsubscribe(a.connection(), &filters, &[]),
+        world.broker.subscriber.unsubscribe(a.connection(), &filters, &[]),
         Ok(vec![UnsubscribeAnswer::Removed, UnsubscribeAnswer::NoneThere])
     );
     assert_eq!(board.told(), ["-x/+"]);
@@ -71,7 +71,7 @@ async fn what_was_refused_already_waits_for_nobody() {
     let _known = board.others();
     let held = world.connect("c").await;
     let refused = Some(ReasonCode::NotAuthorized);
-    let answered = world.broker.subscribe(held.connection(), None, &[], &[(requested("a"), refused)]);
+    let answered = world.broker.subscriber.subscribe(held.connection(), None, &[], &[(requested("a"), refused)]);
     assert!(
         matches!(answered, Subscribed::Now(answers) if answers == [SubscribeAnswer::Refused(ReasonCode::NotAuthorized)])
     );
@@ -96,7 +96,7 @@ async fn what_the_others_cannot_be_told_is_refused_and_only_what_was_new_goes() 
     }
     let filters = ["before".to_owned(), "new".to_owned()];
     assert_eq!(
-        world.broker.unsubscribe(held.connection(), &filters, &[]),
+        world.broker.subscriber.unsubscribe(held.connection(), &filters, &[]),
         Ok(vec![UnsubscribeAnswer::Removed, UnsubscribeAnswer::NoneThere])
     );
 }
@@ -114,7 +114,9 @@ async fn a_subscription_of_a_session_that_is_gone_is_not_taken_back_from_another
     assert_eq!(board.told(), ["+a"], "the session goes on with it");
     let requested = RequestedSubscription { qos: QoS::AtLeastOnce, ..requested("a") };
     known.send_replace(Some(true));
-    let Subscribed::Later(again) = world.broker.subscribe(second.connection(), None, &[], &[(requested, None)]) else {
+    let Subscribed::Later(again) =
+        world.broker.subscriber.subscribe(second.connection(), None, &[], &[(requested, None)])
+    else {
         panic!("nobody was waited for")
     };
     assert_eq!(again.await, [SubscribeAnswer::Granted { qos: QoS::AtLeastOnce, is_new: false }]);

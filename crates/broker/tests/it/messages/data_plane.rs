@@ -22,7 +22,7 @@ fn from() -> HttpPublisher {
 }
 
 async fn publish(world: &World, message: &Message) -> Result<PublishTaken, PublishError> {
-    world.broker.clone().publish(from(), message.clone()).await
+    world.broker.data_plane.clone().publish(from(), message.clone()).await
 }
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn an_acknowledged_message_waits_for_the_other_nodes_and_for_the_lease() {
     let (answer, held) = oneshot::channel();
     *world.peers.answer.lock().unwrap() = Some(held);
     let mut publishing =
-        Box::pin(world.broker.clone().publish(from(), Message::clone(&message_at("t", QoS::AtLeastOnce))));
+        Box::pin(world.broker.data_plane.clone().publish(from(), Message::clone(&message_at("t", QoS::AtLeastOnce))));
     assert!(poll(&mut publishing).is_pending());
     world.lease.lose();
     answer.send(true).unwrap();
@@ -104,7 +104,7 @@ async fn a_publisher_that_hangs_up_stops_no_message_that_is_under_way() {
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
     let retained = Message { retain: true, ..Message::clone(&message_at("t", QoS::AtLeastOnce)) };
-    let mut publishing = Box::pin(world.broker.clone().publish(from(), retained));
+    let mut publishing = Box::pin(world.broker.data_plane.clone().publish(from(), retained));
     assert!(poll(&mut publishing).is_pending());
     drop(publishing);
     assert_eq!(arrived(a.connection(), 1).await.len(), 1);
@@ -137,13 +137,13 @@ async fn another_keep_alive_is_on_record_and_told_to_the_connection_that_holds()
     let a = world.connect("a").await;
     let epoch = a.connection().epoch();
     *world.store.status.lock().unwrap() = Some(Ok(status(true, epoch.0, "here")));
-    assert_eq!(world.broker.change_keep_alive(&id("a"), 120).await, Ok(()));
-    assert_eq!(world.broker.change_keep_alive(&id("a"), 90).await, Ok(()));
+    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Ok(()));
+    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 90).await, Ok(()));
     assert_eq!(*world.store.keep_alives.lock().unwrap(), [(id("a"), epoch, 120), (id("a"), epoch, 90)]);
     assert_eq!(next(a.connection()), Some(ToConnection::KeepAlive(90)));
     assert_eq!(next(a.connection()), None);
     let later = Epoch(epoch.0 + 1);
-    let refused = world.broker.change_keep_alive_here(&id("a"), later, 60).await;
+    let refused = world.broker.clients.change_keep_alive_here(&id("a"), later, 60).await;
     assert_eq!(refused, Err(KeepAliveError::NotConnected), "another connection is meant");
     assert_eq!(next(a.connection()), None);
 }
@@ -155,14 +155,18 @@ async fn a_keep_alive_that_cannot_be_queued_for_the_record_is_not_in_force_eithe
     *world.store.status.lock().unwrap() = Some(Ok(status(true, a.connection().epoch().0, "here")));
     *world.store.keep_alive.lock().unwrap() = Some(Err(ClaimError::Busy));
     let unavailable = |may_have_happened| Err(KeepAliveError::Unavailable { may_have_happened });
-    assert_eq!(world.broker.change_keep_alive(&id("a"), 120).await, unavailable(false));
+    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, unavailable(false));
     assert_eq!(next(a.connection()), None);
     // Queued, it will be on record, and is in force.
     *world.store.keep_alive.lock().unwrap() = Some(Err(ClaimError::Unavailable));
-    assert_eq!(world.broker.change_keep_alive(&id("a"), 120).await, unavailable(true));
+    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, unavailable(true));
     assert_eq!(next(a.connection()), Some(ToConnection::KeepAlive(120)));
     *world.store.keep_alive.lock().unwrap() = Some(Ok(false));
-    assert_eq!(world.broker.change_keep_alive(&id("a"), 60).await, unavailable(false), "its claim is over each time");
+    assert_eq!(
+        world.broker.data_plane.change_keep_alive(&id("a"), 60).await,
+        unavailable(false),
+        "its claim is over each time"
+    );
 }
 
 #[tokio::test]
@@ -170,7 +174,7 @@ async fn a_connection_without_a_keep_alive_is_given_none() {
     let world = World::default();
     let a = world.connect_without_keep_alive("a").await;
     *world.store.status.lock().unwrap() = Some(Ok(status(true, a.connection().epoch().0, "here")));
-    assert_eq!(world.broker.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::Off));
+    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::Off));
     assert!(world.store.keep_alives.lock().unwrap().is_empty());
 }
 
@@ -179,18 +183,18 @@ async fn the_owner_on_another_node_is_asked_for_the_epoch_that_holds() {
     let owners = Arc::new(FakeOwners::default());
     let world = World::with(Extensions { owners: Some(owners.clone()), ..Extensions::default() });
     *world.store.status.lock().unwrap() = Some(Ok(status(true, 40, "n2")));
-    assert_eq!(world.broker.change_keep_alive(&id("a"), 120).await, Ok(()));
+    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Ok(()));
     assert_eq!(*owners.sent.lock().unwrap(), [("n2".to_owned(), "a".to_owned(), Epoch(40))]);
     *owners.keep_alive.lock().unwrap() = Some(Err(KeepAliveError::Off));
-    assert_eq!(world.broker.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::Off));
+    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::Off));
     owners.sent.lock().unwrap().clear();
     *owners.keep_alive.lock().unwrap() = Some(Err(KeepAliveError::NotConnected));
-    let gone = world.broker.change_keep_alive(&id("a"), 120).await;
+    let gone = world.broker.data_plane.change_keep_alive(&id("a"), 120).await;
     assert_eq!(gone, Err(KeepAliveError::Unavailable { may_have_happened: false }));
     assert_eq!(owners.sent.lock().unwrap().len(), 3, "it may have moved meanwhile");
     *world.store.status.lock().unwrap() = Some(Ok(status(false, 40, "")));
-    assert_eq!(world.broker.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::NotConnected));
+    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::NotConnected));
     *world.store.status.lock().unwrap() = Some(Err(StatusError::NoQuorum));
-    let unknown = world.broker.change_keep_alive(&id("a"), 120).await;
+    let unknown = world.broker.data_plane.change_keep_alive(&id("a"), 120).await;
     assert_eq!(unknown, Err(KeepAliveError::NoAnswer(StatusError::NoQuorum)));
 }

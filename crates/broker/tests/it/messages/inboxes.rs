@@ -46,7 +46,8 @@ impl Node {
 
     async fn subscribe(&self, held: &HeldClaim, qos: QoS) {
         let asked = RequestedSubscription { qos, retain_handling: RetainHandling::Never, ..requested("#") };
-        if let Subscribed::Later(answers) = self.world.broker.subscribe(held.connection(), None, &[], &[(asked, None)])
+        if let Subscribed::Later(answers) =
+            self.world.broker.subscriber.subscribe(held.connection(), None, &[], &[(asked, None)])
         {
             answers.await;
         }
@@ -60,7 +61,9 @@ impl Node {
         id: u16,
     ) -> impl Future<Output = PublishVerdict> + Unpin + use<> {
         let receipt = Receipt { packet_id: NonZeroU16::new(id).unwrap(), exactly_once: qos == QoS::ExactlyOnce };
-        Box::pin(self.world.broker.publish(from.connection(), &message_at(topic, qos), Some(receipt)).verdict())
+        Box::pin(
+            self.world.broker.publisher.publish(from.connection(), &message_at(topic, qos), Some(receipt)).verdict(),
+        )
     }
 }
 
@@ -160,7 +163,7 @@ async fn in_a_full_group_a_new_session_ends_with_its_connection_and_one_from_bef
         let no_room = InboxLimits { group_bytes: 1, ..InboxLimits::default() };
         node.log.housekeep(InboxGroup(0), Housekeeping::Limit(no_room)).await.unwrap();
         node.connect().await.release(DisconnectReason::Normal);
-        assert_eq!(node.world.broker.sessions_kept(), usize::from(kept));
+        assert_eq!(node.world.broker.sessions.sessions_kept(), usize::from(kept));
         assert_eq!(node.connect().await.session_present(), kept);
     }
 }

@@ -41,7 +41,7 @@ async fn what_another_node_hands_over_is_delivered_here_and_goes_no_further() {
     let world = World::default();
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
-    world.broker.deliver_local(message("t"));
+    world.broker.delivery.deliver_local(message("t"));
     assert_eq!(topics(a.connection()), ["t"]);
     assert!(world.peers.published.lock().unwrap().is_empty());
 }
@@ -51,9 +51,9 @@ async fn subscription_identifiers_of_all_matching_filters_come_with_the_one_mess
     let world = World::default();
     let a = world.connect("a").await;
     for (filter, number) in [("t", 1), ("#", 2), ("x", 3)] {
-        world.broker.subscribe(a.connection(), NonZeroU32::new(number), &[], &[(requested(filter), None)]);
+        world.broker.subscriber.subscribe(a.connection(), NonZeroU32::new(number), &[], &[(requested(filter), None)]);
     }
-    world.broker.deliver_local(message("t"));
+    world.broker.delivery.deliver_local(message("t"));
     let got = deliveries(a.connection());
     let mut ids: Vec<u32> = got[0].subscription_ids.iter().map(|id| id.get()).collect();
     ids.sort_unstable();
@@ -65,7 +65,7 @@ async fn no_local_keeps_ones_own_messages_away_and_nobody_elses() {
     let world = World::default();
     let (a, b) = (world.connect("a").await, world.connect("b").await);
     let quiet = RequestedSubscription { no_local: true, ..requested("t") };
-    world.broker.subscribe(a.connection(), None, &[], &[(quiet, None)]);
+    world.broker.subscriber.subscribe(a.connection(), None, &[], &[(quiet, None)]);
     let own = world.publish(a.connection(), &message("t"));
     assert_eq!(topics(a.connection()), [""; 0]);
     assert_eq!(own, PublishVerdict::Accepted { matched: true }, "its subscription matched");
@@ -79,10 +79,10 @@ async fn messages_beyond_a_full_queue_are_dropped_and_the_rest_keeps_its_order()
     let a = world.connect("a").await;
     world.subscribe(&a, "#");
     for number in 0..5 {
-        world.broker.deliver_local(message(&number.to_string()));
+        world.broker.delivery.deliver_local(message(&number.to_string()));
     }
     assert_eq!(topics(a.connection()), ["0", "1", "2"]);
-    world.broker.deliver_local(message("5"));
+    world.broker.delivery.deliver_local(message("5"));
     assert_eq!(topics(a.connection()), ["5"]);
 }
 
@@ -97,7 +97,7 @@ async fn only_the_broker_publishes_under_its_own_topics() {
     }
     assert_eq!(topics(a.connection()), [""; 0]);
     assert!(world.peers.published.lock().unwrap().is_empty());
-    world.broker.deliver_local(message("$events/client_connected"));
+    world.broker.delivery.deliver_local(message("$events/client_connected"));
     assert_eq!(topics(a.connection()), ["$events/client_connected"]);
 }
 
@@ -113,12 +113,12 @@ async fn publishes_and_deliveries_are_charged_and_over_quota_nothing_goes_on() {
     world.admission.over_quota.store(true, Ordering::SeqCst);
     let verdict = world.publish(a.connection(), &message("t"));
     assert_eq!(verdict, PublishVerdict::OverQuota { retry_after_ms: 1_000 });
-    world.broker.deliver_local(message("t"));
+    world.broker.delivery.deliver_local(message("t"));
     assert_eq!((topics(a.connection()).len(), topics(b.connection()).len()), (0, 0));
     assert_eq!(world.peers.published.lock().unwrap().len(), 1);
     // Somebody was promised this one, wherever it was published: it is owed.
     world.subscribe_at(&b, "t", QoS::AtLeastOnce);
-    world.broker.deliver_local(message_at("t", QoS::AtLeastOnce));
+    world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
     assert_eq!((topics(a.connection()).len(), topics(b.connection()).len()), (0, 1));
     assert_eq!(world.admission.charged.load(Ordering::SeqCst), 4);
 }
@@ -139,7 +139,7 @@ async fn subscriptions_are_answered_one_by_one() {
     let refused = SubscribeAnswer::Refused;
     let granted = |is_new| SubscribeAnswer::Granted { qos: QoS::AtMostOnce, is_new };
     assert_eq!(
-        now(world.broker.subscribe(a.connection(), None, &[], &filters)),
+        now(world.broker.subscriber.subscribe(a.connection(), None, &[], &filters)),
         vec![
             granted(true),
             refused(ReasonCode::NotAuthorized),
@@ -150,9 +150,9 @@ async fn subscriptions_are_answered_one_by_one() {
             granted(false),
         ]
     );
-    let existed = world.broker.unsubscribe(a.connection(), &["a".into(), "zzz".into()], &[]);
+    let existed = world.broker.subscriber.unsubscribe(a.connection(), &["a".into(), "zzz".into()], &[]);
     assert_eq!(existed, Ok(vec![UnsubscribeAnswer::Removed, UnsubscribeAnswer::NoneThere]));
-    world.broker.deliver_local(message("a"));
+    world.broker.delivery.deliver_local(message("a"));
     assert_eq!(topics(a.connection()), [""; 0]);
 }
 
@@ -161,9 +161,9 @@ async fn an_ended_connection_gets_no_message() {
     let world = World::default();
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
-    world.broker.deliver_local(message("t"));
-    world.broker.claim_ended(&id("a"), a.connection().epoch(), EndingKind::Takeover);
-    world.broker.deliver_local(message("t"));
+    world.broker.delivery.deliver_local(message("t"));
+    world.broker.connections.claim_ended(&id("a"), a.connection().epoch(), EndingKind::Takeover);
+    world.broker.delivery.deliver_local(message("t"));
     assert_eq!(topics(a.connection()), [""; 0], "the order to end comes first, again and again");
     let connection = a.connection().clone();
     a.release(DisconnectReason::Takeovered);
@@ -179,7 +179,7 @@ async fn one_filter_can_be_refused_for_outside_test_suites() {
     let world = World::new(BrokerConfig { refused_filter, ..BrokerConfig::default() });
     let a = world.connect("a").await;
     let filters = ["test/nosubscribe", "test/nosubscribe/x"].map(|filter| (requested(filter), None));
-    let answers = now(world.broker.subscribe(a.connection(), None, &[], &filters));
+    let answers = now(world.broker.subscriber.subscribe(a.connection(), None, &[], &filters));
     let granted = SubscribeAnswer::Granted { qos: QoS::AtMostOnce, is_new: true };
     assert_eq!(answers, [SubscribeAnswer::Refused(ReasonCode::UnspecifiedError), granted]);
 }

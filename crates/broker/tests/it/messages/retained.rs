@@ -27,7 +27,7 @@ impl Serving {
         let store = Arc::new(FakeRetained::default());
         let world = World::extended(config, Extensions { retained: Some(store.clone()), ..Extensions::default() });
         let mut serving = JoinSet::new();
-        serving.spawn(world.broker.clone().answer_retained());
+        serving.spawn(world.broker.retained.clone().answer_retained());
         Serving { world, store, _serving: serving }
     }
 }
@@ -48,11 +48,11 @@ async fn a_connection_knows_whether_messages_wait_and_whether_behind_what_is_ret
     let known = || (a.connection().owes_messages(), a.connection().holds_back());
     world.subscribe(&a, "t");
     assert_eq!(known(), (false, false));
-    world.broker.hold_back(a.connection());
+    world.broker.retained.hold_back(a.connection());
     assert_eq!(known(), (false, false), "nothing waits yet");
     world.publish(b.connection(), &message("t"));
     assert_eq!(known(), (true, true));
-    world.broker.let_go(a.connection());
+    world.broker.retained.let_go(a.connection());
     assert_eq!(known(), (true, false));
     assert_eq!(topics(a.connection()), ["t"]);
     assert_eq!(known(), (false, false));
@@ -96,9 +96,9 @@ async fn retained_delivery_stops_when_the_subscription_is_removed() {
         arrived(a.connection(), 1).await;
         if by_policy {
             *world.admission.forbidden.lock().unwrap() = Some("a/#".to_owned());
-            world.broker.access_changed().await;
+            world.broker.access.access_changed().await;
         } else {
-            world.broker.unsubscribe(a.connection(), &["a/#".to_owned()], &[]).unwrap();
+            world.broker.subscriber.unsubscribe(a.connection(), &["a/#".to_owned()], &[]).unwrap();
         }
         let _queued_before = crate::world::topics(a.connection());
         // A connection's subscriptions are served in order, so the rest of `a/#` would come first.
@@ -113,10 +113,10 @@ async fn a_message_that_is_to_be_acknowledged_is_kept_before_anybody_gets_it() {
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
     let (soon, sure) = (retained("t", QoS::AtMostOnce), retained("t", QoS::AtLeastOnce));
-    assert!(matches!(world.broker.publish(a.connection(), &sure, None), Published::First(_)));
+    assert!(matches!(world.broker.publisher.publish(a.connection(), &sure, None), Published::First(_)));
     let matched = PublishVerdict::Accepted { matched: true };
     assert_eq!(world.publish(a.connection(), &soon), matched);
-    assert_eq!(world.broker.publish(a.connection(), &sure, None).verdict().await, matched);
+    assert_eq!(world.broker.publisher.publish(a.connection(), &sure, None).verdict().await, matched);
     assert_eq!((store.kept.lock().unwrap().len(), topics(a.connection()).len()), (2, 2));
     for (error, verdict) in [
         (RetainError::LimitReached, PublishVerdict::RetainedLimit),
@@ -125,11 +125,14 @@ async fn a_message_that_is_to_be_acknowledged_is_kept_before_anybody_gets_it() {
         (RetainError::Busy, PublishVerdict::Unavailable { may_have_happened: false }),
     ] {
         *store.refuse.lock().unwrap() = Some(error);
-        assert_eq!(world.broker.publish(a.connection(), &sure, None).verdict().await, verdict);
+        assert_eq!(world.broker.publisher.publish(a.connection(), &sure, None).verdict().await, verdict);
     }
     assert_eq!(topics(a.connection()), [""; 0], "what is refused leaves no trace");
     let forbidden = retained("$SYS/broker/version", QoS::AtLeastOnce);
-    assert_eq!(world.broker.publish(a.connection(), &forbidden, None).verdict().await, PublishVerdict::NotAuthorized);
+    assert_eq!(
+        world.broker.publisher.publish(a.connection(), &forbidden, None).verdict().await,
+        PublishVerdict::NotAuthorized
+    );
 }
 
 #[tokio::test]
@@ -142,7 +145,11 @@ async fn a_connection_that_ends_is_not_waited_for() {
     let gone = world.connect("gone").await;
     world.subscribe_for_retained(&gone, None, "#");
     arrived(gone.connection(), 1).await;
-    world.broker.claim_ended(gone.connection().client_id(), gone.connection().epoch(), EndingKind::Takeover);
+    world.broker.connections.claim_ended(
+        gone.connection().client_id(),
+        gone.connection().epoch(),
+        EndingKind::Takeover,
+    );
     let a = world.connect("a").await;
     world.subscribe_for_retained(&a, None, "#");
     arrived(a.connection(), 3).await;
@@ -176,7 +183,7 @@ async fn live_messages_wait_for_a_store_that_does_not_answer_but_for_a_moment() 
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.failures.store(usize::MAX, Ordering::SeqCst);
     let a = world.connect("a").await;
-    world.broker.hold_back(a.connection());
+    world.broker.retained.hold_back(a.connection());
     world.subscribe_for_retained(&a, None, "t");
     for _ in 0..3 {
         world.publish(a.connection(), &message("t"));
@@ -206,7 +213,7 @@ async fn an_older_message_of_a_topic_never_comes_behind_a_newer_one() {
         }
     };
     tokio::time::timeout(std::time::Duration::from_secs(10), reading).await.unwrap();
-    world.broker.deliver_local(retained("t", QoS::AtMostOnce));
+    world.broker.delivery.deliver_local(retained("t", QoS::AtMostOnce));
     answer.send(()).unwrap();
     let got = arrived(a.connection(), 2).await;
     assert_eq!(flagged(&got), [("t", false), ("u", true)]);
@@ -218,9 +225,9 @@ async fn what_is_retained_comes_before_live_messages() {
     store.kept.lock().unwrap().push(retained("t", QoS::AtMostOnce));
     store.failures.store(3, Ordering::SeqCst);
     let a = world.connect("a").await;
-    world.broker.hold_back(a.connection());
+    world.broker.retained.hold_back(a.connection());
     world.subscribe_for_retained(&a, None, "t");
-    world.broker.let_go(a.connection());
+    world.broker.retained.let_go(a.connection());
     world.publish(a.connection(), &message("t"));
     assert_eq!(topics(a.connection()), [""; 0], "the store has not answered yet");
     let got = arrived(a.connection(), 2).await;
@@ -235,9 +242,9 @@ async fn what_is_published_after_the_suback_comes_once_and_live_though_the_store
     store.kept.lock().unwrap().extend([retained("t", QoS::AtMostOnce), retained("u", QoS::AtMostOnce)]);
     store.failures.store(3, Ordering::SeqCst);
     let a = world.connect("a").await;
-    world.broker.hold_back(a.connection());
+    world.broker.retained.hold_back(a.connection());
     world.subscribe_for_retained(&a, None, "#");
-    world.broker.let_go(a.connection());
+    world.broker.retained.let_go(a.connection());
     world.publish(a.connection(), &retained("t", QoS::AtMostOnce));
     assert_eq!(topics(a.connection()), [""; 0], "the store has not answered yet");
     let got = arrived(a.connection(), 2).await;
@@ -251,13 +258,13 @@ async fn what_the_store_has_before_it_comes_live_comes_once_and_live() {
     store.kept.lock().unwrap().push(retained("t", QoS::AtLeastOnce));
     let mut pages = store.pages.subscribe();
     let a = world.connect("a").await;
-    world.broker.hold_back(a.connection());
+    world.broker.retained.hold_back(a.connection());
     world.subscribe_for_retained(&a, None, "#");
-    world.broker.let_go(a.connection());
+    world.broker.retained.let_go(a.connection());
     // Its publisher is told only now that it is kept.
     pages.wait_for(|pages| *pages > 0).await.unwrap();
-    world.broker.deliver_local(retained("t", QoS::AtLeastOnce));
-    world.broker.deliver_local(message("later"));
+    world.broker.delivery.deliver_local(retained("t", QoS::AtLeastOnce));
+    world.broker.delivery.deliver_local(message("later"));
     let got = arrived(a.connection(), 2).await;
     assert_eq!(flagged(&got), [("t", false), ("later", false)]);
 }

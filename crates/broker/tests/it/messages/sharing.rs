@@ -27,7 +27,7 @@ fn dispatched(world: &World) -> Vec<u64> {
 
 /// A publish at QoS 1 that has to wait for another node, to the end.
 async fn publish(world: &World, from: &HeldClaim, topic: &str) -> PublishVerdict {
-    let published = world.broker.publish(from.connection(), &message_at(topic, QoS::AtLeastOnce), None);
+    let published = world.broker.publisher.publish(from.connection(), &message_at(topic, QoS::AtLeastOnce), None);
     assert!(matches!(published, Published::Later(_)), "{published:?}");
     tokio::time::timeout(Duration::from_secs(10), published.verdict()).await.unwrap()
 }
@@ -36,7 +36,7 @@ async fn publish(world: &World, from: &HeldClaim, topic: &str) -> PublishVerdict
 async fn full_member(world: &World) -> HeldClaim {
     let member = world.connect_for("member", true, 60).await;
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
-    world.broker.deliver_local(message_at("s", QoS::AtLeastOnce));
+    world.broker.delivery.deliver_local(message_at("s", QoS::AtLeastOnce));
     member
 }
 
@@ -56,7 +56,7 @@ async fn a_group_that_another_node_was_chosen_for_is_not_served_here() {
     let spread = FanOut { here, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), view: None };
     *world.peers.spread.lock().unwrap() = Some(spread);
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
-    let published = world.broker.publish(plain.connection(), &message_at("s", QoS::AtLeastOnce), None);
+    let published = world.broker.publisher.publish(plain.connection(), &message_at("s", QoS::AtLeastOnce), None);
     assert_eq!(published.verdict().await, ACCEPTED);
     assert_eq!(dispatched(&world), [2]);
     assert_eq!(topics(member.connection()), ["s"], "for the other group");
@@ -70,14 +70,18 @@ async fn a_peer_that_chose_this_node_hears_what_cannot_be_served() {
     world.subscribe(&member, GROUP);
     world.subscribe(&plain, "s");
     let both = NodeDelivery { groups: named(&[GROUP, "$share/gone/s"]), ..NodeDelivery::none() };
-    let unserved = world.broker.deliver_part(message_at("s", QoS::AtLeastOnce), &both).unserved;
+    let unserved = world.broker.delivery.deliver_part(message_at("s", QoS::AtLeastOnce), &both).unserved;
     assert_eq!(unserved, named(&["$share/gone/s"]));
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (1, 0));
-    assert_eq!(world.broker.deliver_part(message("s"), &both).unserved, named(&[]), "nobody asks again at QoS 0");
-    assert_eq!(world.broker.deliver_part(message("s"), &NodeDelivery::plain()).unserved, named(&[]));
+    assert_eq!(
+        world.broker.delivery.deliver_part(message("s"), &both).unserved,
+        named(&[]),
+        "nobody asks again at QoS 0"
+    );
+    assert_eq!(world.broker.delivery.deliver_part(message("s"), &NodeDelivery::plain()).unserved, named(&[]));
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (1, 1));
     let but = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::plain() };
-    assert_eq!(world.broker.deliver_part(message("s"), &but).unserved, named(&[]));
+    assert_eq!(world.broker.delivery.deliver_part(message("s"), &but).unserved, named(&[]));
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
 }
 
@@ -123,7 +127,7 @@ async fn without_the_lease_it_is_not_known_that_nobody_wants_a_message() {
     let world = World::default();
     let from = world.connect("publisher").await;
     world.lease.lose();
-    let published = world.broker.publish(from.connection(), &message_at("x", QoS::AtLeastOnce), None);
+    let published = world.broker.publisher.publish(from.connection(), &message_at("x", QoS::AtLeastOnce), None);
     assert_eq!(published.verdict().await, PublishVerdict::Failed);
 }
 
@@ -133,7 +137,7 @@ async fn the_lease_counts_after_the_last_node_that_was_tried() {
     let from = world.connect("publisher").await;
     let _member = full_member(&world).await;
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
-    let published = world.broker.publish(from.connection(), &message_at("s", QoS::AtLeastOnce), None);
+    let published = world.broker.publisher.publish(from.connection(), &message_at("s", QoS::AtLeastOnce), None);
     world.lease.lose();
     assert_eq!(published.verdict().await, PublishVerdict::Failed);
 }
@@ -144,10 +148,10 @@ async fn what_the_last_member_here_leaves_goes_to_other_nodes() {
     let member = world.connect_for("member", true, 60).await;
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
     for qos in [QoS::AtLeastOnce, QoS::AtMostOnce] {
-        world.broker.deliver_local(message_at("s", qos));
+        world.broker.delivery.deliver_local(message_at("s", qos));
     }
     *world.peers.homes.lock().unwrap() = vec![(Home::Here, false), (peer(2), true)];
-    let mut finding = Box::pin(world.broker.clone().find_members());
+    let mut finding = Box::pin(world.broker.shared.clone().find_members());
     member.release(DisconnectReason::ConnectionLost);
     assert!(poll(&mut finding).is_pending());
     assert_eq!(dispatched(&world), [0; 0], "the session is kept");
@@ -168,17 +172,17 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
     let (member, plain) = (world.connect("member").await, world.connect("plain").await);
     world.subscribe(&member, GROUP);
     world.subscribe(&plain, "s");
-    world.broker.will_due(&ClientId::new("w").unwrap(), &message("s"), false);
+    world.broker.wills.will_due(&ClientId::new("w").unwrap(), &message("s"), false);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
-    world.broker.will_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
+    world.broker.wills.will_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (1, 1));
     let here = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::whole() };
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::plain() };
     *world.peers.spread.lock().unwrap() =
         Some(FanOut { here, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), view: None });
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
-    world.broker.will_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
-    let mut finding = Box::pin(world.broker.clone().find_members());
+    world.broker.wills.will_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
+    let mut finding = Box::pin(world.broker.shared.clone().find_members());
     let found = async {
         tokio::select! {
             () = &mut finding => panic!("it goes on"),
@@ -189,7 +193,7 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
     assert_eq!(dispatched(&world), [2]);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
     assert_eq!(world.peers.published.lock().unwrap().len(), 0, "the other nodes' plain subscribers have their own");
-    world.broker.will_due(&ClientId::new("w").unwrap(), &message("s"), true);
+    world.broker.wills.will_due(&ClientId::new("w").unwrap(), &message("s"), true);
     assert_eq!(world.peers.published.lock().unwrap().len(), 1, "at QoS 0 the member's node gets it once, unanswered");
 }
 
@@ -200,7 +204,7 @@ async fn a_publish_that_only_others_want_has_matched() {
     let spread = FanOut { peers: vec![(NodeId(2), NodeDelivery::plain())], ..FanOut::here() };
     *world.peers.spread.lock().unwrap() = Some(spread);
     let mut published =
-        Box::pin(world.broker.publish(from.connection(), &message_at("x", QoS::AtLeastOnce), None).verdict());
+        Box::pin(world.broker.publisher.publish(from.connection(), &message_at("x", QoS::AtLeastOnce), None).verdict());
     assert_eq!(poll(&mut published), Poll::Ready(ACCEPTED));
 }
 
@@ -214,7 +218,7 @@ async fn given(strategy: Strategy, hashes: std::ops::Range<u64>, messages: usize
     let counts = |client_hash| {
         for _ in 0..messages {
             let part = NodeDelivery { groups: named(&[GROUP]), client_hash, ..NodeDelivery::none() };
-            world.broker.deliver_part(message("s"), &part);
+            world.broker.delivery.deliver_part(message("s"), &part);
         }
         members.each_ref().map(|member| topics(member.connection()).len())
     };
@@ -243,7 +247,7 @@ async fn by_the_hash_a_member_that_is_away_or_full_hands_its_clients_to_one_othe
     }
     let send = |topic: &str| {
         let part = NodeDelivery { groups: named(&[GROUP]), client_hash: 2, ..NodeDelivery::none() };
-        world.broker.deliver_part(message_at(topic, QoS::AtLeastOnce), &part).unserved
+        world.broker.delivery.deliver_part(message_at(topic, QoS::AtLeastOnce), &part).unserved
     };
     assert_eq!(send("s"), []);
     assert_eq!(send("s"), [], "a is full");
@@ -275,16 +279,16 @@ fn what_the_members_of_a_group_are_behind_can_be_read() {
             }
             world.subscribe_at(&b, "$share/other/s", QoS::AtLeastOnce);
             for _ in 0..4 {
-                world.broker.deliver_local(message_at("s", QoS::AtLeastOnce));
+                world.broker.delivery.deliver_local(message_at("s", QoS::AtLeastOnce));
             }
             assert_eq!(publishes(a.connection()).len(), 2, "sent, and not acknowledged");
-            world.broker.count_shared_lag().await;
+            world.broker.shared_lag.count_shared_lag().await;
             behind(8, 4);
             a.release(DisconnectReason::Normal);
-            world.broker.count_shared_lag().await;
+            world.broker.shared_lag.count_shared_lag().await;
             behind(8, 4); // what it left is the other one's now
             b.release(DisconnectReason::Normal);
-            world.broker.count_shared_lag().await;
+            world.broker.shared_lag.count_shared_lag().await;
             behind(0, 0);
         });
     });

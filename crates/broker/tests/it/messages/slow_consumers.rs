@@ -33,7 +33,7 @@ fn publish(world: &World, from: &HeldClaim, count: usize) {
 
 /// A publish that is not.
 fn slowed(world: &World, from: &HeldClaim) -> LaterVerdict {
-    match world.broker.publish(from.connection(), &message_at("t", QoS::AtLeastOnce), None) {
+    match world.broker.publisher.publish(from.connection(), &message_at("t", QoS::AtLeastOnce), None) {
         Published::Later(mut later) => {
             assert!(poll(&mut later).is_pending());
             later
@@ -66,10 +66,10 @@ async fn a_publisher_is_held_from_half_a_queue_on_and_let_go_when_the_consumer_t
 #[tokio::test]
 async fn a_publisher_is_held_by_what_waits_behind_retained_messages_too() {
     let (world, consumer, publisher) = world().await;
-    world.broker.hold_back(consumer.connection());
+    world.broker.retained.hold_back(consumer.connection());
     publish(&world, &publisher, 4);
     let mut verdict = slowed(&world, &publisher);
-    world.broker.let_go(consumer.connection());
+    world.broker.retained.let_go(consumer.connection());
     assert!(poll(&mut verdict).is_pending(), "five of eight wait");
     take(&consumer, 1);
     assert_eq!(poll(&mut verdict), Poll::Ready(ACCEPTED));
@@ -156,7 +156,7 @@ async fn a_message_for_one_pressed_client_is_acknowledged_later_too() {
     let status = StatusAnswer { online, partition: PartitionId(0), index: LogIndex(1), epoch, node: None };
     *world.store.status.lock().unwrap() = Some(Ok(status));
     let to_one = message_at("a/p2p/consumer", QoS::AtLeastOnce);
-    let Published::First(first) = world.broker.publish(publisher.connection(), &to_one, None) else {
+    let Published::First(first) = world.broker.publisher.publish(publisher.connection(), &to_one, None) else {
         panic!("it is looked up")
     };
     let Published::Later(mut later) = first.await else { panic!("the consumer is pressed") };
@@ -168,12 +168,13 @@ async fn a_message_for_one_pressed_client_is_acknowledged_later_too() {
 #[tokio::test]
 async fn other_nodes_are_told_how_long_their_publishers_should_wait() {
     let (world, consumer, _publisher) = world().await;
-    let waits: Vec<_> =
-        (0..9).map(|_| world.broker.deliver_local(message_at("t", QoS::AtLeastOnce)).map(|w| w.as_millis())).collect();
+    let waits: Vec<_> = (0..9)
+        .map(|_| world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce)).map(|w| w.as_millis()))
+        .collect();
     assert_eq!(waits, [None, None, None, None, Some(31), Some(125), Some(281), Some(500), Some(500)]);
-    assert_eq!(world.broker.deliver_local(message_at("t", QoS::AtMostOnce)), None);
+    assert_eq!(world.broker.delivery.deliver_local(message_at("t", QoS::AtMostOnce)), None);
     world.lease.pass(500);
-    assert_eq!(world.broker.deliver_local(message_at("t", QoS::AtLeastOnce)), None, "it is stuck");
+    assert_eq!(world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce)), None, "it is stuck");
     take(&consumer, 8);
     consumer.release(DisconnectReason::Normal);
 }

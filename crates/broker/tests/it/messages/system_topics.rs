@@ -10,7 +10,7 @@ async fn a_subscriber_gets_the_values_at_once_and_then_again_and_others_get_noth
     let (a, b) = (world.connect("a").await, world.connect("b").await);
     world.connect_for("away", false, 100).await.release(DisconnectReason::Normal);
     world.subscribe(&b, "#");
-    world.broker.publish(b.connection(), &message("t"), None);
+    world.broker.publisher.publish(b.connection(), &message("t"), None);
     deliveries(b.connection());
     world.subscribe_for_retained(&a, None, "$SYS/broker/clients/+");
     let first = deliveries(a.connection());
@@ -21,7 +21,7 @@ async fn a_subscriber_gets_the_values_at_once_and_then_again_and_others_get_noth
     assert_eq!(values["$SYS/broker/clients/total"], b"3");
     assert_eq!(first.len(), 3);
     assert!(first.iter().all(|d| d.retain));
-    world.broker.publish_system_topics();
+    world.broker.system_topics.publish_system_topics();
     let again = deliveries(a.connection());
     assert_eq!(again.len(), 3);
     assert!(again.iter().all(|d| !d.retain), "an established subscription");

@@ -30,7 +30,7 @@ async fn those_who_say_nothing_make_room_the_oldest_first() {
     for number in 0..PENDING_MAX {
         silent.push(world.open().await);
         if number == 0 {
-            until("the first to be accepted", || world.broker.connections() == 1).await;
+            until("the first to be accepted", || world.broker.sockets.count() == 1).await;
             // It has said nothing for long, and goes once there are too many; the others are left in peace for a while.
             world.lease.pass(5_000);
         }
@@ -38,7 +38,7 @@ async fn those_who_say_nothing_make_room_the_oldest_first() {
     connects_promptly(&world).await;
     silent.remove(0).closed().await;
     // Where the healthy one took its time, another has made room for the next.
-    let left = world.broker.connections_pending();
+    let left = world.broker.sockets.pending();
     assert!(left == PENDING_MAX - 1 || left == PENDING_MAX - 2, "{left}: no more went than had to");
     silent.drain(..PENDING_MAX - 1 - left);
     for (number, mut slow) in silent.into_iter().enumerate() {
@@ -88,7 +88,7 @@ async fn those_whom_this_node_lets_wait_keep_their_place() {
     later.send(&v311("later", 60)).await;
     let early = timeout(Duration::from_millis(500), later.packet()).await;
     assert!(early.is_err(), "{early:?}: it waits to be accepted");
-    assert_eq!((world.store.asked(), world.broker.connections()), (PENDING_MAX, PENDING_MAX));
+    assert_eq!((world.store.asked(), world.broker.sockets.count()), (PENDING_MAX, PENDING_MAX));
     world.store.answer();
     for raw in &mut waiting {
         assert_eq!(raw.packet().await, b"\x20\x02\x00\x00");

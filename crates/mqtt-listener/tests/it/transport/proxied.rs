@@ -46,7 +46,7 @@ async fn without_a_well_formed_header_nobody_comes_in() {
         raw.send(&[&bytes[..], &v311("a", 60)].concat()).await;
         raw.closed().await;
     }
-    until("all sockets to be counted out", || world.broker.connections() == 0).await;
+    until("all sockets to be counted out", || world.broker.sockets.count() == 0).await;
     assert_eq!(world.store.asked(), 0);
 }
 

@@ -230,7 +230,7 @@ async fn a_client_of_a_name_that_demands_certificates_shows_one_or_stays_outside
         if let Ok(mut raw) = secured.open(secured.mqtts(), 2, version, None).await {
             raw.closed().await;
         }
-        until("the socket to be counted out", || secured.world.broker.connections() == 1).await;
+        until("the socket to be counted out", || secured.world.broker.sockets.count() == 1).await;
         assert_eq!(secured.world.store.asked(), claims);
     }
 }
@@ -240,11 +240,11 @@ async fn a_handshake_counts_as_waiting_and_is_not_waited_for_longer_than_a_conne
     let secured = secured(Limits { connect_timeout_ms: 300, ..Limits::default() }).await;
     for address in [secured.mqtts(), secured.wss()] {
         let mut silent = Raw::open(address).await;
-        until("the socket to be counted", || secured.world.broker.connections() == 1).await;
+        until("the socket to be counted", || secured.world.broker.sockets.count() == 1).await;
         silent.closed().await;
         let mut shaken = secured.open(address, 0, &TLS13, None).await.unwrap();
         shaken.closed().await;
-        until("all sockets to be counted out", || secured.world.broker.connections() == 0).await;
+        until("all sockets to be counted out", || secured.world.broker.sockets.count() == 0).await;
     }
 }
 
@@ -263,7 +263,7 @@ async fn a_client_that_is_refused_in_its_handshake_is_told_why() {
         let refused = shaken.0.read_u8().await.unwrap_err();
         assert!(refused.to_string().contains("fatal alert"), "{refused}");
     }
-    until("all sockets to be counted out", || secured.world.broker.connections() == 0).await;
+    until("all sockets to be counted out", || secured.world.broker.sockets.count() == 0).await;
 }
 
 #[tokio::test]
@@ -272,7 +272,7 @@ async fn bytes_that_are_no_tls_end_the_connection() {
     let mut raw = Raw::open(secured.mqtts()).await;
     raw.send(&v311("a", 60)).await;
     raw.rest().await; // an alert at most
-    until("all sockets to be counted out", || secured.world.broker.connections() == 0).await;
+    until("all sockets to be counted out", || secured.world.broker.sockets.count() == 0).await;
     assert_eq!(secured.world.store.asked(), 0);
 }
 
@@ -282,7 +282,7 @@ async fn after_the_lease_not_a_byte_passes_tls() {
     let mut raw = secured.connect(&v5("a", 60)).await;
     raw.is_alive().await;
     secured.world.lease.lose();
-    secured.world.broker.close_all(rollcall_types::DisconnectReason::NodeLost);
+    secured.world.broker.drainer.close_all(rollcall_types::DisconnectReason::NodeLost);
     raw.closed().await;
 }
 

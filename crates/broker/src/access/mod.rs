@@ -1,0 +1,121 @@
+//! Users, policies or block rules have changed: what of it concerns the connections and sessions of this node.
+//!
+//! A connection that may no longer be is closed; a subscription that may no longer be is taken away, and its session is
+//! not notified, since no version of MQTT has a packet for it. What is in a session's queue already was
+//! allowed when it came. What does not belong here: who may what (`admission`), and sessions that are away in their
+//! inboxes (`access/offline.rs`).
+
+pub(crate) mod offline;
+
+use crate::{
+    client_session::{ClientSession, SessionIdentity},
+    connection::{Connection, registry::Registry},
+    inboxes::Inboxes,
+    instance_limits::InstanceLimits,
+    permissions::Permissions,
+    resources::Resources,
+    session_events::SessionEvents,
+    sessions::{Sessions, store::DetachedSession},
+    subscriptions::Subscriptions,
+};
+use rollcall_contracts::{Admission, ConnectPermission, PresenceStore};
+use rollcall_session::Order;
+use rollcall_types::Epoch;
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+/// Connections that are looked at before other tasks have a turn.
+const RECHECKED_AT_ONCE: usize = 64;
+
+/// Applies changes of users and policies to existing connections and sessions.
+pub struct AccessEnforcer {
+    store: Arc<dyn PresenceStore>,
+    admission: Arc<dyn Admission>,
+    registry: Arc<Registry>,
+    subscriptions: Arc<Subscriptions>,
+    session_events: Arc<SessionEvents>,
+    inboxes: Arc<Inboxes>,
+    limits: Arc<InstanceLimits>,
+    sessions: Arc<Sessions>,
+    /// Wakes the check of offline sessions.
+    changed: Notify,
+}
+
+impl AccessEnforcer {
+    pub(crate) fn new(
+        resources: &Resources,
+        session_events: &Arc<SessionEvents>,
+        inboxes: &Arc<Inboxes>,
+        limits: &Arc<InstanceLimits>,
+        sessions: &Arc<Sessions>,
+    ) -> Arc<Self> {
+        Arc::new(AccessEnforcer {
+            store: resources.store.clone(),
+            admission: resources.admission.clone(),
+            registry: resources.registry.clone(),
+            subscriptions: resources.subscriptions.clone(),
+            session_events: session_events.clone(),
+            inboxes: inboxes.clone(),
+            limits: limits.clone(),
+            sessions: sessions.clone(),
+            changed: Notify::default(),
+        })
+    }
+
+    /// Looks at everybody who is connected here or has a session here. Call it after each change, one call at a time.
+    pub async fn access_changed(&self) {
+        self.changed.notify_one();
+        for (done, connection) in self.registry.connections().into_iter().enumerate() {
+            self.recheck(&connection);
+            if done % RECHECKED_AT_ONCE == RECHECKED_AT_ONCE - 1 {
+                tokio::task::yield_now().await;
+            }
+        }
+        for (done, DetachedSession(session)) in self.sessions.detached.all().into_iter().enumerate() {
+            if let Some(SessionIdentity { account, source }) = session.identity().filter(|_| !session.has_inbox()) {
+                if !self.admission.is_known(&account) {
+                    self.end_revoked_session(&session, session.epoch());
+                    continue;
+                }
+                for one in self.subscriptions.of(&session) {
+                    if !self.admission.may_read(&account, &session.client_id, &one.filter, one.qos, source) {
+                        self.subscriptions.remove_away(&session, &one.filter);
+                    }
+                }
+            }
+            if done % RECHECKED_AT_ONCE == RECHECKED_AT_ONCE - 1 {
+                tokio::task::yield_now().await;
+            }
+        }
+        self.limits.count_subscriptions();
+    }
+
+    /// Whether this connection may go on, and which of its subscriptions.
+    pub(crate) fn recheck(&self, connection: &Arc<Connection>) {
+        let (account, client_id) = (&connection.account, &connection.client_id);
+        let may_connect = || {
+            let permission = self.admission.may_connect(account, Some(client_id.as_str()), connection.source);
+            permission == ConnectPermission::Allowed
+        };
+        let is_known = self.admission.is_known(account);
+        if !is_known || !may_connect() {
+            connection.order(Order::NotAuthorized);
+            if !is_known && connection.session.is_held_by(connection.number) {
+                self.end_revoked_session(&connection.session, connection.epoch);
+            }
+            return;
+        }
+        for one in self.subscriptions.of(&connection.session) {
+            if !self.admission.may_read(account, client_id, &one.filter, one.qos, connection.source) {
+                self.sessions.take_subscription(connection, &one.filter, &[]);
+            }
+        }
+    }
+
+    /// Ends the session of an account that no longer exists, and frees its client id.
+    fn end_revoked_session(&self, session: &Arc<ClientSession>, epoch: Epoch) {
+        // If it cannot be queued, the next CONNECT frees the id (`connect/deleted_users.rs`).
+        drop(self.store.record_session_expiry(&session.client_id, epoch, 0));
+        self.sessions.end_session(session);
+    }
+}

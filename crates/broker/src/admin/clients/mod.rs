@@ -1,0 +1,394 @@
+//! What operators do to one client, on whichever node its session is. The sessions of a client are looked for in its
+//! inbox group and on all nodes: the one of the latest claim counts, and others are out of date.
+//!
+//! What is asked of other nodes goes the way of sessions that move (`peers/wire.rs`); what they answer is below, too.
+
+pub(crate) mod keep_alive;
+
+use crate::{
+    client_session::ClientSession,
+    connection::{Connection, registry::Registry},
+    inboxes::Inboxes,
+    instance_limits::InstanceLimits,
+    peers::{
+        PeerClient,
+        wire::{Done, MovedSubscription, Reply, Request},
+    },
+    resources::Resources,
+    retained::Retained,
+    sessions::Sessions,
+    subscribe::{SubscribeHandler, announce::Subscribed},
+    subscriptions::Subscriptions,
+};
+use async_trait::async_trait;
+use rollcall_contracts::{
+    ClientControl, ControlError, HeldSubscription, LeaseGate, OwnerLinks, PersistentSession, PresenceStore, SessionPage,
+};
+use rollcall_inbox::{Operation, Outcome, SessionView, Subscription};
+use rollcall_session::{Order, ReasonCode, RequestedSubscription, RetainHandling, SubscribeAnswer};
+use rollcall_types::{ClientId, Epoch, NodeId, split_shared};
+use std::{sync::Arc, time::Duration};
+
+/// The same of a subscription that is made, which all nodes know of before it is answered.
+const CHANGE_WITHIN: Duration = Duration::from_secs(6);
+/// Beside the lease, the longest wait until a client that was kicked is gone: the end of a dead node is committed by then.
+const GONE_WITHIN: Duration = Duration::from_secs(5);
+/// Pause before it is asked about again.
+const ASKED_AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// Tries at a session whose group has not yet heard that its connection is over.
+const UNSUBSCRIBE_TRIES: usize = 3;
+
+/// The session that counts.
+struct Found {
+    at: Place,
+    /// Epoch it was last served under.
+    epoch: Epoch,
+    subscriptions: Vec<MovedSubscription>,
+}
+
+enum Place {
+    Here,
+    There(NodeId),
+    /// No node has it.
+    Inbox,
+}
+
+/// Unavailable, and nothing has happened.
+const NOT_NOW: ControlError = ControlError::Unavailable { may_have_happened: false };
+
+/// Runs operator requests for one client, on any node.
+pub struct ClientAdmin {
+    store: Arc<dyn PresenceStore>,
+    lease: Arc<dyn LeaseGate>,
+    owners: Option<Arc<dyn OwnerLinks>>,
+    peer_client: PeerClient,
+    registry: Arc<Registry>,
+    subscriptions: Arc<Subscriptions>,
+    inboxes: Arc<Inboxes>,
+    limits: Arc<InstanceLimits>,
+    sessions: Arc<Sessions>,
+    retained: Arc<Retained>,
+    subscriber: Arc<SubscribeHandler>,
+}
+
+impl ClientAdmin {
+    pub(crate) fn new(
+        resources: &Resources,
+        inboxes: &Arc<Inboxes>,
+        limits: &Arc<InstanceLimits>,
+        sessions: &Arc<Sessions>,
+        retained: &Arc<Retained>,
+        subscriber: &Arc<SubscribeHandler>,
+    ) -> Arc<Self> {
+        Arc::new(ClientAdmin {
+            store: resources.store.clone(),
+            lease: resources.lease.clone(),
+            owners: resources.owners.clone(),
+            peer_client: resources.peer_client.clone(),
+            registry: resources.registry.clone(),
+            subscriptions: resources.subscriptions.clone(),
+            inboxes: inboxes.clone(),
+            limits: limits.clone(),
+            sessions: sessions.clone(),
+            retained: retained.clone(),
+            subscriber: subscriber.clone(),
+        })
+    }
+
+    async fn find_session(&self, client_id: &ClientId) -> Result<Found, ControlError> {
+        let last = self.store.status(client_id.clone()).await?.epoch;
+        let Some(last) = last else {
+            // A restored inbox may be a little newer than the restored record of its client.
+            return self.inboxes.session_in_inbox(client_id).await?.map(Found::from).ok_or(ControlError::NoSession);
+        };
+        let (in_inbox, mut silent) = match self.inboxes.session_in_inbox(client_id).await {
+            Ok(Some(away)) if away.epoch >= last && away.expires_in_ms.is_some() => return Ok(away.into()),
+            Ok(session) => (session, false),
+            Err(_) => (None, true),
+        };
+        let mut found = None;
+        match self.sessions.held_or_kept(client_id).await {
+            Ok(Some(session)) => {
+                let (epoch, subscriptions) = (session.epoch(), self.subscriptions.of(&session));
+                found = Some(Found { at: Place::Here, epoch, subscriptions });
+            }
+            Ok(None) => {}
+            Err(_) => silent = true,
+        }
+        if found.as_ref().is_none_or(|found| found.epoch < last) {
+            let request = Request::Held { client_id: client_id.as_str().to_owned() };
+            for (node, reply) in self.peer_client.ask_all(&request).await {
+                match reply {
+                    Some(Reply::Held { epoch, subscriptions }) => {
+                        if found.as_ref().is_none_or(|found| found.epoch < epoch) {
+                            found = Some(Found { at: Place::There(node), epoch, subscriptions });
+                        }
+                    }
+                    Some(Reply::None) => {}
+                    _ => silent = true,
+                }
+            }
+        }
+        let later = in_inbox.filter(|session| found.as_ref().is_none_or(|found| found.epoch < session.epoch));
+        match later.map(Found::from).or(found) {
+            // Who said nothing may have a later one.
+            Some(found) if found.epoch >= last || !silent => Ok(found),
+            None if !silent => Err(ControlError::NoSession),
+            _ => Err(NOT_NOW),
+        }
+    }
+
+    async fn change_there(&self, node: NodeId, request: &Request) -> Result<bool, ControlError> {
+        match self.peer_client.ask_one(node, request, CHANGE_WITHIN).await {
+            Some(Reply::Done(done)) => done.into(),
+            // A program that does not know the request refuses it, and one that is gone may have heard it.
+            _ => Err(ControlError::Unavailable { may_have_happened: true }),
+        }
+    }
+
+    /// What this node has of a client, for another one.
+    pub(super) async fn held_for_peer(&self, client_id: &ClientId) -> Reply {
+        match self.sessions.held_or_kept(client_id).await {
+            Ok(Some(session)) => Reply::Held { epoch: session.epoch(), subscriptions: self.subscriptions.of(&session) },
+            Ok(None) => Reply::None,
+            Err(_) => Reply::Unavailable,
+        }
+    }
+
+    fn connection_under(&self, client_id: &ClientId, epoch: Epoch) -> Result<Arc<Connection>, ControlError> {
+        let connection = self.registry.connection_of(client_id).filter(|connection| connection.epoch == epoch);
+        connection.filter(|connection| connection.may_send()).ok_or(ControlError::NotConnected)
+    }
+
+    /// Subscribes the session of the connection of that epoch, if it is here.
+    pub(super) async fn subscribe_here(
+        self: &Arc<Self>,
+        client_id: &ClientId,
+        epoch: Epoch,
+        wanted: MovedSubscription,
+    ) -> Result<bool, ControlError> {
+        let connection = self.connection_under(client_id, epoch)?;
+        let MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id } = wanted;
+        let retain_handling = RetainHandling::AtSubscribe;
+        let requested = RequestedSubscription { filter, qos, no_local, retain_as_published, retain_handling };
+        // What is published meanwhile comes behind what is retained, as with a SUBSCRIBE of the client.
+        self.retained.hold_back(&connection);
+        let asked = [(requested.clone(), None)];
+        let answers = match self.subscriber.subscribe(&connection, subscription_id, &[], &asked) {
+            Subscribed::Now(answers) => answers,
+            Subscribed::Later(answers) => answers.await,
+        };
+        let granted = match answers.first() {
+            Some(SubscribeAnswer::Granted { is_new, .. }) => Ok(*is_new),
+            Some(SubscribeAnswer::Refused(ReasonCode::NotAuthorized)) => Err(ControlError::NotAuthorized),
+            Some(SubscribeAnswer::Refused(ReasonCode::QuotaExceeded)) => Err(ControlError::LimitReached),
+            _ => Err(NOT_NOW),
+        };
+        if granted.is_ok() && split_shared(&requested.filter).is_none() {
+            self.retained.send_retained(&connection, subscription_id, vec![requested]);
+        }
+        self.retained.let_go(&connection);
+        granted
+    }
+
+    /// Takes a subscription from the session of that epoch, if it is here. True: it was there.
+    pub(super) async fn unsubscribe_here(
+        &self,
+        client_id: &ClientId,
+        epoch: Epoch,
+        filter: &str,
+    ) -> Result<bool, ControlError> {
+        let session = self.sessions.held_or_kept(client_id).await.map_err(|_| NOT_NOW)?;
+        let session = session.filter(|session| session.epoch() == epoch).ok_or(ControlError::NoSession)?;
+        let removed = match self.connection_under(client_id, epoch) {
+            Ok(connection) => self.sessions.take_subscription(&connection, filter, &[]),
+            // Its connection is just ending.
+            Err(_) if session.has_inbox() => return Err(NOT_NOW),
+            Err(_) => self.subscriptions.remove_away(&session, filter),
+        };
+        self.limits.count_subscriptions();
+        if removed && let Some(link) = &session.inbox {
+            // It removes nothing more. Its outcome shows that the removal before it is committed.
+            let behind =
+                tokio::time::timeout(CHANGE_WITHIN, link.propose(Operation::Unsubscribe(link.attachment, Vec::new())));
+            if !matches!(behind.await, Ok(Ok(Outcome::Done))) {
+                return Err(ControlError::Unavailable { may_have_happened: true });
+            }
+        }
+        if removed { Ok(true) } else { Err(ControlError::NotSubscribed) }
+    }
+
+    /// Ends the session here that was last served under this epoch or an earlier one, and its connection with it. True when
+    /// there was one.
+    pub(super) async fn end_session_here(&self, client_id: &ClientId, up_to: Epoch) -> Result<bool, ControlError> {
+        let session: Option<Arc<ClientSession>> = self.sessions.held_or_kept(client_id).await.map_err(|_| NOT_NOW)?;
+        let Some(session) = session.filter(|session| session.epoch() <= up_to) else { return Ok(false) };
+        // Its claim was ended in the log already; the feed may not have delivered that yet.
+        let connection = self.registry.connection_of(client_id).filter(|connection| connection.epoch <= up_to);
+        if let Some(connection) = connection {
+            connection.order(Order::Kick);
+        }
+        self.sessions.end_session(&session);
+        Ok(true)
+    }
+
+    /// Waits until the client is reported offline, or holds a later claim: its node has hung up then, or its lease is over.
+    async fn has_gone(&self, client_id: &ClientId, kicked: Option<Epoch>) -> Result<(), ControlError> {
+        let gone = async {
+            loop {
+                match self.store.status(client_id.clone()).await {
+                    Ok(status) if !status.online || status.epoch > kicked => return,
+                    _ => tokio::time::sleep(ASKED_AGAIN_AFTER).await,
+                }
+            }
+        };
+        let within = Duration::from_millis(self.lease.lease_ms()) + GONE_WITHIN;
+        let in_part = ControlError::Unavailable { may_have_happened: true };
+        tokio::time::timeout(within, gone).await.map_err(|_| in_part)
+    }
+
+    async fn end_sessions(&self, client_id: &ClientId, up_to: Epoch) -> Result<bool, ControlError> {
+        let deleted = self.inboxes.delete_in_inbox(client_id, up_to).await?;
+        if deleted == Some(up_to) {
+            return Ok(true);
+        }
+        let mut ended = self.end_session_here(client_id, up_to).await? || deleted.is_some();
+        let mut silent = false;
+        let request = Request::End { client_id: client_id.as_str().to_owned(), up_to };
+        for (_, reply) in self.peer_client.ask_all(&request).await {
+            match reply {
+                Some(Reply::Done(Done::Yes { changed })) => ended |= changed,
+                _ => silent = true,
+            }
+        }
+        if silent { Err(ControlError::Unavailable { may_have_happened: true }) } else { Ok(ended) }
+    }
+}
+
+#[async_trait]
+impl ClientControl for ClientAdmin {
+    async fn kick(&self, client_id: &ClientId, and_session: bool) -> Result<(), ControlError> {
+        // Looked at first: who comes back after the kick is somebody else's affair.
+        let last = self.store.status(client_id.clone()).await?.epoch;
+        let in_inbox = if and_session { self.inboxes.session_in_inbox(client_id).await? } else { None };
+        let mut ended = self.store.kick(client_id.clone()).await?;
+        if ended {
+            self.has_gone(client_id, last).await?;
+        }
+        if and_session && let Some(up_to) = last.max(in_inbox.map(|session| session.epoch)) {
+            ended |= self.end_sessions(client_id, up_to).await?;
+        }
+        if and_session && let Some(last) = last {
+            // Also one that was lost with its node: the client id is free for another account from now on.
+            let in_part = |_| ControlError::Unavailable { may_have_happened: true };
+            ended |= self.store.record_session_expiry(client_id, last, 0).map_err(in_part)?.await.map_err(in_part)?;
+        }
+        if ended { Ok(()) } else { Err(ControlError::NotConnected) }
+    }
+
+    async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<HeldSubscription>, ControlError> {
+        let found = self.find_session(client_id).await?;
+        Ok(found.subscriptions.into_iter().map(MovedSubscription::into_held).collect())
+    }
+
+    async fn subscribe_client(
+        self: Arc<Self>,
+        client_id: &ClientId,
+        wanted: HeldSubscription,
+    ) -> Result<bool, ControlError> {
+        let found = self.find_session(client_id).await?;
+        let wanted = MovedSubscription::of_held(wanted);
+        match found.at {
+            Place::Inbox => Err(ControlError::NotConnected),
+            Place::Here => self.subscribe_here(client_id, found.epoch, wanted).await,
+            Place::There(node) => {
+                let client_id = client_id.as_str().to_owned();
+                self.change_there(node, &Request::Subscribe { client_id, epoch: found.epoch, wanted }).await
+            }
+        }
+    }
+
+    async fn unsubscribe_client(&self, client_id: &ClientId, filter: &str) -> Result<(), ControlError> {
+        for _ in 0..UNSUBSCRIBE_TRIES {
+            let found = self.find_session(client_id).await?;
+            let changed = match found.at {
+                Place::Inbox if found.subscriptions.iter().all(|one| one.filter != filter) => {
+                    Err(ControlError::NotSubscribed)
+                }
+                Place::Inbox => self.inboxes.revoke_in_inbox(client_id, found.epoch, filter).await,
+                Place::Here => self.unsubscribe_here(client_id, found.epoch, filter).await,
+                Place::There(node) => {
+                    let (client_id, filter) = (client_id.as_str().to_owned(), filter.to_owned());
+                    self.change_there(node, &Request::Unsubscribe { client_id, epoch: found.epoch, filter }).await
+                }
+            };
+            if changed? {
+                return Ok(());
+            }
+            tokio::time::sleep(ASKED_AGAIN_AFTER).await;
+        }
+        Err(NOT_NOW)
+    }
+
+    async fn persistent_session(&self, client_id: &ClientId) -> Result<PersistentSession, ControlError> {
+        self.inboxes.describe_session(client_id).await
+    }
+
+    async fn persistent_sessions(&self, after: Option<ClientId>, limit: usize) -> Result<SessionPage, ControlError> {
+        self.inboxes.sessions_in_inboxes(after, limit).await
+    }
+}
+
+impl From<SessionView> for Found {
+    fn from(session: SessionView) -> Self {
+        let moved = |Subscription { filter, qos, no_local, retain_as_published, subscription_id, .. }| {
+            MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id }
+        };
+        Found {
+            at: Place::Inbox,
+            epoch: session.epoch,
+            subscriptions: session.subscriptions.into_iter().map(moved).collect(),
+        }
+    }
+}
+
+impl MovedSubscription {
+    fn into_held(self) -> HeldSubscription {
+        let MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id } = self;
+        HeldSubscription { filter, qos, no_local, retain_as_published, subscription_id }
+    }
+
+    fn of_held(held: HeldSubscription) -> Self {
+        let HeldSubscription { filter, qos, no_local, retain_as_published, subscription_id } = held;
+        MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id }
+    }
+}
+
+impl From<Result<bool, ControlError>> for Done {
+    fn from(result: Result<bool, ControlError>) -> Self {
+        match result {
+            Ok(changed) => Done::Yes { changed },
+            Err(ControlError::NotConnected) => Done::NotConnected,
+            Err(ControlError::NoSession) => Done::NoSession,
+            Err(ControlError::NotSubscribed) => Done::NotSubscribed,
+            Err(ControlError::NotAuthorized) => Done::NotAuthorized,
+            Err(ControlError::LimitReached) => Done::LimitReached,
+            Err(ControlError::NoAnswer(_)) => Done::NotNow { may_have_happened: false },
+            Err(ControlError::Unavailable { may_have_happened }) => Done::NotNow { may_have_happened },
+        }
+    }
+}
+
+impl From<Done> for Result<bool, ControlError> {
+    fn from(done: Done) -> Self {
+        match done {
+            Done::Yes { changed } => Ok(changed),
+            Done::NotConnected => Err(ControlError::NotConnected),
+            Done::NoSession => Err(ControlError::NoSession),
+            Done::NotSubscribed => Err(ControlError::NotSubscribed),
+            Done::NotAuthorized => Err(ControlError::NotAuthorized),
+            Done::LimitReached => Err(ControlError::LimitReached),
+            Done::NotNow { may_have_happened } => Err(ControlError::Unavailable { may_have_happened }),
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! What the HTTP data plane asks: messages of publishers that have no connection, by the same way as all others.
+
+use crate::{admin::clients::ClientAdmin, publish::Publisher};
+use async_trait::async_trait;
+use rollcall_contracts::{DataPlane, HttpPublisher, KeepAliveError, PublishError, PublishTaken};
+use rollcall_types::{ClientId, Message};
+use std::sync::Arc;
+
+/// Serves the HTTP data plane.
+pub struct HttpDataPlane {
+    publisher: Arc<Publisher>,
+    clients: Arc<ClientAdmin>,
+}
+
+impl HttpDataPlane {
+    pub(crate) fn new(publisher: &Arc<Publisher>, clients: &Arc<ClientAdmin>) -> Arc<Self> {
+        Arc::new(HttpDataPlane { publisher: publisher.clone(), clients: clients.clone() })
+    }
+}
+
+#[async_trait]
+impl DataPlane for HttpDataPlane {
+    /// Who hears the answer hears it for QoS 0, too, so a message with RETAIN is committed whatever its QoS.
+    async fn publish(self: Arc<Self>, from: HttpPublisher, message: Message) -> Result<PublishTaken, PublishError> {
+        self.publisher.publish_without_connection(from, message).await
+    }
+
+    async fn change_keep_alive(&self, client_id: &ClientId, keep_alive_s: u16) -> Result<(), KeepAliveError> {
+        self.clients.change_keep_alive_anywhere(client_id, keep_alive_s).await
+    }
+}

@@ -1,0 +1,7 @@
+//! Requests that come from operators, HTTP callers and other nodes.
+
+pub(crate) mod clients;
+pub(crate) mod data_plane;
+pub(crate) mod interests;
+pub(crate) mod peer_server;
+pub(crate) mod refusals;

@@ -1,0 +1,160 @@
+//! The connections that this node did not let in lately, and those of the other nodes.
+
+use crate::{
+    peers::{
+        PeerClient,
+        wire::{Reply, Request},
+    },
+    resources::Resources,
+};
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use rollcall_contracts::{REFUSALS_KEPT, Refusal, Refusals, RefusalsFound};
+use std::{
+    cmp::Reverse,
+    collections::VecDeque,
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+/// A refusal like one of so many latest is counted there: a device that tries again and again leaves room for others.
+const ALIKE_AMONG: usize = 64;
+/// Bytes kept of a client id or user name.
+const NAME_BYTES_MAX: usize = 256;
+
+/// What is known of a connection that was not let in.
+#[derive(Clone, Debug, Default)]
+pub struct Refused {
+    /// Where it came from.
+    pub address: String,
+    /// As in CONNECT, where one was read.
+    pub client_id: Option<String>,
+    /// As in CONNECT.
+    pub username: Option<String>,
+    /// The kind of reason.
+    pub cause: &'static str,
+    /// A sentence.
+    pub why: String,
+}
+
+/// The latest ones last.
+#[derive(Debug, Default)]
+pub(crate) struct RefusedLately(Mutex<VecDeque<Refusal>>);
+
+/// Records and lists recently rejected connections.
+pub struct RefusalLog {
+    peer_client: PeerClient,
+    recent: RefusedLately,
+}
+
+impl RefusalLog {
+    pub(crate) fn new(resources: &Resources) -> Arc<Self> {
+        Arc::new(RefusalLog { peer_client: resources.peer_client.clone(), recent: RefusedLately::default() })
+    }
+
+    /// Keeps for a while that a connection was not let in.
+    pub fn note_refused(&self, refused: Refused) {
+        let Refused { address, client_id, username, cause, why } = &refused;
+        tracing::debug!(address, client_id, username, cause, why, "a connection is refused");
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.recent.note(refused, u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
+    }
+
+    pub(super) fn refusals_here(&self, text: &str, most: u32) -> Vec<Refusal> {
+        self.recent.find(text, usize::try_from(most).unwrap_or(usize::MAX).min(REFUSALS_KEPT))
+    }
+}
+
+#[async_trait]
+impl Refusals for RefusalLog {
+    async fn refusals(&self, text: &str, most: usize) -> RefusalsFound {
+        let each = u32::try_from(most).unwrap_or(u32::MAX);
+        let mut found = RefusalsFound::default();
+        found.refusals.extend(self.refusals_here(text, each).into_iter().map(|one| (None, one)));
+        for (node, reply) in self.peer_client.ask_all(&Request::Refusals { text: text.to_owned(), most: each }).await {
+            match reply {
+                Some(Reply::Refusals(refusals)) => {
+                    found.refusals.extend(refusals.into_iter().map(|one| (Some(node), one)));
+                }
+                _ => found.silent.push(node),
+            }
+        }
+        found.refusals.sort_by_key(|(_, refusal)| Reverse(refusal.at_ms));
+        found.refusals.truncate(most);
+        found
+    }
+}
+
+impl RefusedLately {
+    fn note(&self, refused: Refused, at_ms: u64) {
+        let Refused { address, client_id, username, cause, why } = refused;
+        let (client_id, username) = (client_id.map(shortened), username.map(shortened));
+        let host = |address: &str| address.rsplit_once(':').map_or(address, |(host, _)| host).to_owned();
+        let mut kept = self.0.lock();
+        let from = host(&address);
+        let is_alike = |one: &Refusal| {
+            one.why == why && one.client_id == client_id && one.username == username && host(&one.address) == from
+        };
+        let alike = kept.iter().rev().take(ALIKE_AMONG).position(is_alike).map(|place| kept.len() - 1 - place);
+        let before = alike.and_then(|place| kept.remove(place)).map_or(0, |one| one.times);
+        if kept.len() >= REFUSALS_KEPT {
+            kept.pop_front();
+        }
+        let times = before.saturating_add(1);
+        kept.push_back(Refusal { at_ms, times, address, client_id, username, cause: cause.to_owned(), why });
+    }
+
+    fn find(&self, text: &str, most: usize) -> Vec<Refusal> {
+        let has = |part: &Option<String>| part.as_ref().is_some_and(|part| part.contains(text));
+        let fits = |one: &&Refusal| one.address.contains(text) || has(&one.client_id) || has(&one.username);
+        self.0.lock().iter().rev().filter(fits).take(most).cloned().collect()
+    }
+}
+
+fn shortened(mut name: String) -> String {
+    name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
+    name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refused(client_id: &str, port: u16, why: &str) -> Refused {
+        Refused {
+            address: format!("10.0.0.1:{port}"),
+            client_id: Some(client_id.to_owned()),
+            username: Some("user0".to_owned()),
+            cause: "refused",
+            why: why.to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_device_that_tries_again_and_again_is_kept_once_with_its_number() {
+        let lately = RefusedLately::default();
+        lately.note(refused("b", 1, "wrong"), 1);
+        for port in 2..500 {
+            lately.note(refused("a", port, "wrong"), port.into());
+        }
+        lately.note(refused("a", 500, "expired"), 500);
+        let found = lately.find("", 10);
+        let shown: Vec<_> = found.iter().map(|one| (one.client_id.as_deref(), one.times, one.at_ms)).collect();
+        assert_eq!(shown, [(Some("a"), 1, 500), (Some("a"), 498, 499), (Some("b"), 1, 1)]);
+        assert_eq!(lately.find("a", 1).len(), 1);
+        assert_eq!(lately.find("10.0.0.1:1", 10).len(), 1);
+        assert!(lately.find("c", 10).is_empty());
+    }
+
+    #[test]
+    fn no_more_are_kept_than_there_is_room_for() {
+        let lately = RefusedLately::default();
+        for number in 0..REFUSALS_KEPT + 5 {
+            lately.note(refused(&format!("{}{number}", "é".repeat(300)), 1, "wrong"), number as u64);
+            lately.note(refused(&number.to_string(), 1, "wrong"), number as u64);
+        }
+        let all = lately.find("", usize::MAX);
+        assert_eq!(all.len(), REFUSALS_KEPT);
+        assert!(all.iter().all(|one| one.client_id.as_ref().is_some_and(|id| id.len() <= NAME_BYTES_MAX)));
+    }
+}

@@ -1,0 +1,175 @@
+//! The checks of a CONNECT that this node makes alone, before it claims the client id.
+
+pub(crate) mod enhanced;
+
+use crate::{
+    config::BrokerConfig,
+    connect::{authorize::enhanced::Proved, flapping::FlappingLimit},
+    connection::{expiry::Expiries, peer::Peer, registry::Registry, sockets::Sockets},
+    instance_limits::InstanceLimits,
+    metrics::{DropReason, Metrics},
+    permissions::{Permissions, is_reserved},
+    resources::Resources,
+};
+use rollcall_contracts::{
+    Account, Admission, AuthError, CapacityLimit, ConnectPermission, EnhancedAuthenticator, LeaseGate, Presented,
+    Rated, name_tried,
+};
+use rollcall_session::{ConnectRefusal, ConnectRequest};
+use rollcall_types::Will;
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
+
+/// Counts one CONNECT under way, whatever becomes of it.
+pub(super) struct UnderWay<'a>(&'a ConnectAuthorizer);
+
+/// Checks the rate limits, credentials and permissions of a CONNECT.
+pub struct ConnectAuthorizer {
+    config: Arc<BrokerConfig>,
+    metrics: Arc<Metrics>,
+    lease: Arc<dyn LeaseGate>,
+    admission: Arc<dyn Admission>,
+    registry: Arc<Registry>,
+    sockets: Arc<Sockets>,
+    expiries: Arc<Expiries>,
+    limits: Arc<InstanceLimits>,
+    authenticators: Vec<Arc<dyn EnhancedAuthenticator>>,
+    flapping: FlappingLimit,
+    connects_under_way: AtomicUsize,
+}
+
+impl ConnectAuthorizer {
+    pub(crate) fn new(
+        resources: &Resources,
+        limits: &Arc<InstanceLimits>,
+        authenticators: Vec<Arc<dyn EnhancedAuthenticator>>,
+    ) -> Arc<Self> {
+        Arc::new(ConnectAuthorizer {
+            config: resources.config.clone(),
+            metrics: resources.metrics.clone(),
+            lease: resources.lease.clone(),
+            admission: resources.admission.clone(),
+            registry: resources.registry.clone(),
+            sockets: resources.sockets.clone(),
+            expiries: resources.expiries.clone(),
+            limits: limits.clone(),
+            authenticators,
+            flapping: FlappingLimit::default(),
+            connects_under_way: AtomicUsize::default(),
+        })
+    }
+
+    /// Rates, limits, credentials and permissions: everything that this node decides alone.
+    pub(super) async fn admit(
+        &self,
+        request: &ConnectRequest,
+        from: &Peer,
+        proved: Option<Proved>,
+    ) -> Result<(Arc<Account>, UnderWay<'_>), ConnectRefusal> {
+        // Rate before credentials: a storm must not cost a hash each. An address that failed too often costs none, and
+        // must not use up the rate of the others: of it only those are charged that come in all the same.
+        let is_charged = proved.is_some();
+        let name = name_tried(request.username.as_deref(), request.client_id.as_str());
+        let is_blocked = !is_charged && self.admission.is_blocked(from.address.ip(), name);
+        if !is_blocked {
+            self.charge_connect(request, is_charged)?;
+        }
+        // Before anything is spent on it; what comes at the same moment is counted when it enters.
+        let replaces = self.registry.connection_of(&request.client_id).is_some();
+        if !replaces {
+            self.limits.ask(CapacityLimit::Connections, 1);
+        }
+        if !replaces && self.registry.online() >= self.limits.connections_max() {
+            self.metrics.limited("connections");
+            return Err(ConnectRefusal::TooManyConnections);
+        }
+        let under_way = UnderWay::enter(self)?;
+        let account = self.authorize(request, from, proved).await?;
+        if is_blocked {
+            self.charge_connect(request, is_charged)?;
+        }
+        // Counted for who may connect as this client alone: nobody else can keep it out by its id.
+        if !self.flapping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
+            self.metrics.limited("client_connects_per_minute");
+            return Err(ConnectRefusal::Flapping);
+        }
+        Ok((account, under_way))
+    }
+
+    /// Only the broker publishes under its own topics, so a will there is dropped as a message would be. Its client comes in:
+    /// bridges of other brokers bring one for `$SYS` by default.
+    pub(super) fn leave_out_reserved_will(&self, request: &mut ConnectRequest) {
+        if let Some(will) = request.will.take_if(|will| is_reserved(&will.message.topic)) {
+            tracing::debug!(client_id = %request.client_id, topic = %will.message.topic, "a will for a reserved topic is left out");
+            self.metrics.dropped(DropReason::NotAuthorized);
+        }
+    }
+
+    /// Charges a CONNECT to the instance's rates; that of all of them may have been charged before.
+    fn charge_connect(&self, request: &ConnectRequest, is_charged: bool) -> Result<(), ConnectRefusal> {
+        let will = request.will.is_some().then_some(Rated::WillConnects);
+        for rated in (!is_charged).then_some(Rated::Connects).into_iter().chain(will) {
+            self.admission.admit(rated).map_err(|_| ConnectRefusal::RateExceeded)?;
+        }
+        Ok(())
+    }
+
+    async fn authorize(
+        &self,
+        request: &ConnectRequest,
+        from: &Peer,
+        proved: Option<Proved>,
+    ) -> Result<Arc<Account>, ConnectRefusal> {
+        let peer = from.address;
+        let account = match proved {
+            Some(Proved(account)) => account.with_certificate(from.certificate.as_ref()),
+            None => self.authenticate(request, from).await?,
+        };
+        let client_id = request.client_id.as_str();
+        let permission = self.admission.may_connect(&account, Some(client_id), peer.ip());
+        match permission {
+            ConnectPermission::Allowed => {}
+            ConnectPermission::Denied => return Err(ConnectRefusal::NotAuthorized),
+            ConnectPermission::Blocked => return Err(ConnectRefusal::Blocked),
+        }
+        if let Some(Will { message, .. }) = &request.will
+            && !self.admission.may_publish(&account, client_id, message, peer.ip())
+        {
+            return Err(ConnectRefusal::NotAuthorized);
+        }
+        Ok(account)
+    }
+
+    async fn authenticate(&self, request: &ConnectRequest, from: &Peer) -> Result<Arc<Account>, ConnectRefusal> {
+        let presented = Presented {
+            client_id: request.client_id.as_str(),
+            username: request.username.as_deref(),
+            password: request.password.as_ref().map(|password| password.0.as_slice()),
+            source: from.address.ip(),
+            certificate: from.certificate.as_ref(),
+            user_properties: &request.user_properties,
+        };
+        self.admission.authenticate_mqtt(&presented).await.map_err(|error| match error {
+            AuthError::Rejected => ConnectRefusal::BadCredentials,
+            AuthError::Expired => ConnectRefusal::ExpiredCredentials,
+            AuthError::TooManyFailures { .. } => ConnectRefusal::TooManyFailures,
+            AuthError::Unavailable => ConnectRefusal::AccountsUnavailable,
+        })
+    }
+}
+
+impl<'a> UnderWay<'a> {
+    fn enter(authorizer: &'a ConnectAuthorizer) -> Result<Self, ConnectRefusal> {
+        let guard = UnderWay(authorizer);
+        let before = authorizer.connects_under_way.fetch_add(1, Ordering::SeqCst);
+        if before >= authorizer.config.connects_waiting { Err(ConnectRefusal::Busy) } else { Ok(guard) }
+    }
+}
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        self.0.connects_under_way.fetch_sub(1, Ordering::SeqCst);
+    }
+}

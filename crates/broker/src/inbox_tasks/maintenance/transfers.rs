@@ -1,0 +1,116 @@
+//! The leader of an inbox group finds members for the waiting messages of shared subscriptions.
+//!
+//! Messages of an offline member move only to the inbox of a connected member with spare capacity. Parked messages, which are
+//! in no inbox, go to any member that can take them.
+
+use crate::{
+    client_session::inbox_link::GroupLink, inbox_tasks::maintenance::InboxMaintenance, inboxes::expiring_in,
+    metrics::DropReason,
+};
+use rollcall_contracts::Unserved;
+use rollcall_inbox::{Answer, Ask, Housekeeping, MemberCapacity, Query, Reader, SharedBacklog, Transfer};
+use rollcall_types::{Home, InboxGroup, LogIndex};
+use std::sync::Arc;
+
+/// Parked messages that one round offers to members without an inbox, or drops.
+const PAGE_MESSAGES: u32 = 1024;
+const PAGE_BYTES: u32 = 4 << 20;
+
+impl InboxMaintenance {
+    pub(super) fn shared_backlogs(&self, link: &GroupLink) -> Vec<SharedBacklog> {
+        let mut backlogs = Vec::new();
+        link.log.look_if_leader(link.id, &mut |state, _| {
+            if state.policy().is_some() {
+                backlogs = state.shared_backlogs();
+            }
+        });
+        let is_connected_inbox =
+            |(home, is_connected): &(Home, bool)| *is_connected && matches!(home, Home::Inboxes(_));
+        backlogs.retain(|one| one.has_parked || self.peers.member_homes(&one.filter).iter().any(is_connected_inbox));
+        backlogs
+    }
+
+    pub(super) async fn move_backlogs(&self, link: &GroupLink, backlogs: Vec<SharedBacklog>) {
+        for backlog in backlogs {
+            // Only a node that serves knows all members.
+            if self.lease.serving().is_none() || self.peers.inbox_routes_pending().is_some() {
+                return;
+            }
+            self.move_backlog(link, backlog).await;
+        }
+    }
+
+    async fn move_backlog(&self, link: &GroupLink, SharedBacklog { filter, has_parked }: SharedBacklog) {
+        let homes = self.peers.member_homes(&filter);
+        let mut capacities = Vec::new();
+        for (home, is_connected) in &homes {
+            if let Home::Inboxes(group) = *home
+                && (*is_connected || has_parked)
+            {
+                capacities.push((group, member_capacity(link, group, &filter).await));
+            }
+        }
+        let transfer = async |from_offline: bool| {
+            let mut has_target = false;
+            for &(to, MemberCapacity { connected, all }) in &capacities {
+                let capacity = if from_offline { connected } else { all };
+                if !capacity.is_empty() {
+                    has_target = true;
+                    let transfer = Transfer { filter: filter.clone(), to, capacity, from_offline };
+                    // The next round repeats what has failed.
+                    let _ = link.log.housekeep(link.id, Housekeeping::Transfer(Box::new(transfer))).await;
+                }
+            }
+            has_target
+        };
+        if transfer(true).await || !has_parked {
+            return;
+        }
+        let is_node = |(home, _): &(Home, bool)| !matches!(home, Home::Inboxes(_));
+        let is_offered =
+            (homes.is_empty() || homes.iter().any(is_node)) && self.offer_parked(link, &filter, &homes).await.is_some();
+        if !is_offered {
+            transfer(false).await;
+        }
+    }
+
+    /// Offers parked messages to members without an inbox, and removes those that were taken. If the subscription has no member
+    /// at all, they are dropped. `None` if none was removed.
+    async fn offer_parked(&self, link: &GroupLink, filter: &Arc<str>, homes: &[(Home, bool)]) -> Option<()> {
+        let incarnation = self.lease.serving()?;
+        let ask = Ask { reader: Reader::Parked(filter.clone()), from: 0, messages: PAGE_MESSAGES, bytes: PAGE_BYTES };
+        let page = link.log.read(link.id, LogIndex(0), vec![ask]).await.ok()?.pop()??;
+        let inboxes = link.log.groups().into_iter().map(Home::Inboxes);
+        let unserved = Unserved { group: filter.clone(), tried: inboxes.collect(), client_hash: 0 };
+        let (mut below, mut dropped) = (None, Vec::new());
+        for item in page.items {
+            if item.expires_in_ms == Some(0) {
+                dropped.push(DropReason::Expired);
+            } else if homes.is_empty() {
+                dropped.push(DropReason::NoMember);
+            } else if let Some(message) = item.message
+                && !self.shared.offer_to_other_homes(&expiring_in(message, item.expires_in_ms), unserved.clone()).await
+            {
+                break;
+            }
+            below = Some(item.number + 1);
+        }
+        self.lease.may_serve(incarnation).then_some(())?;
+        link.log.housekeep(link.id, Housekeeping::Unpark(filter.clone(), below?)).await.ok()?;
+        dropped.into_iter().for_each(|reason| self.metrics.dropped(reason));
+        Some(())
+    }
+}
+
+/// A group that does not answer has none.
+async fn member_capacity(link: &GroupLink, group: InboxGroup, filter: &Arc<str>) -> MemberCapacity {
+    let query = Query::MemberCapacity(filter.clone());
+    // While the members are slow this is asked in every round, so the local replica answers "none".
+    if matches!(link.log.peek(group, &query), Some(Answer::MemberCapacity(local)) if local.all.is_empty()) {
+        return MemberCapacity::default();
+    }
+    match link.log.query(group, query).await {
+        Ok((_, Answer::MemberCapacity(capacity))) => capacity,
+        _ => MemberCapacity::default(),
+    }
+}

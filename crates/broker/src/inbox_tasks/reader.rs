@@ -1,0 +1,157 @@
+//! From the inboxes of one group to this node's connections: learn which have more, read them, and report how far they are.
+
+use crate::{
+    client_session::ClientSession,
+    delivery::LocalDelivery,
+    inboxes::{
+        Inboxes,
+        readers::{RETRY_PAUSE, Readers},
+    },
+    metrics::Metrics,
+    resources::Resources,
+    sessions::Sessions,
+};
+use rollcall_contracts::{Fetched, LeaseGate};
+use rollcall_inbox::{Item, Operation, Outcome};
+use rollcall_session::Delivery;
+use rollcall_types::{BootTime, LogIndex, Message};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep, timeout_at},
+};
+
+/// Inboxes in one read.
+const READ_AT_ONCE: usize = 512;
+/// Lines in one operation.
+const REPORTED_AT_ONCE: usize = 64;
+/// Shortest time between two rounds of reports that nobody waits for.
+const REPORT_EVERY: Duration = Duration::from_millis(100);
+
+/// Reads the inboxes of this node's connections and reports their progress.
+pub(crate) struct InboxReader {
+    metrics: Arc<Metrics>,
+    lease: Arc<dyn LeaseGate>,
+    inboxes: Arc<Inboxes>,
+    delivery: Arc<LocalDelivery>,
+    sessions: Arc<Sessions>,
+}
+
+impl InboxReader {
+    pub(crate) fn new(
+        resources: &Resources,
+        inboxes: &Arc<Inboxes>,
+        delivery: &Arc<LocalDelivery>,
+        sessions: &Arc<Sessions>,
+    ) -> Arc<Self> {
+        Arc::new(InboxReader {
+            metrics: resources.metrics.clone(),
+            lease: resources.lease.clone(),
+            inboxes: inboxes.clone(),
+            delivery: delivery.clone(),
+            sessions: sessions.clone(),
+        })
+    }
+
+    /// Starts one task per group. Dropping the set stops them.
+    pub(crate) fn spawn_readers(self: &Arc<Self>) -> JoinSet<()> {
+        self.inboxes.groups.values().map(|readers| self.clone().serve_readers(readers.clone())).collect()
+    }
+
+    async fn serve_readers(self: Arc<Self>, readers: Arc<Readers>) {
+        let read = async {
+            loop {
+                for attachments in readers.link.to_read.take().await.chunks(READ_AT_ONCE) {
+                    if !self.read_inboxes(&readers, readers.find(attachments)).await {
+                        sleep(RETRY_PAUSE).await;
+                    }
+                    tokio::task::consume_budget().await;
+                }
+            }
+        };
+        tokio::join!(readers.watch(), read, self.report_progress(&readers), readers.resolve_barriers());
+    }
+
+    /// One read for each of the sessions. False when the group gave no answer.
+    pub(crate) async fn read_inboxes(&self, readers: &Readers, sessions: Vec<Arc<ClientSession>>) -> bool {
+        let begun = sessions.into_iter().filter_map(|session| Some((session.begin_read()?, session)));
+        let (asks, mut sessions): (Vec<_>, Vec<_>) = begun.unzip();
+        if asks.is_empty() {
+            return true;
+        }
+        let link = &readers.link;
+        let pages = link.log.read(link.id, LogIndex(link.heard.load(Ordering::SeqCst)), asks).await;
+        let answered = pages.is_ok();
+        if !answered {
+            // The fault may lie with the first inbox alone.
+            sessions.rotate_left(1);
+        }
+        let mut pages = pages.into_iter().flatten();
+        for session in sessions {
+            match pages.next() {
+                Some(page) => self.hand_page_over(&session, page),
+                None => session.read_again(),
+            }
+        }
+        answered
+    }
+
+    fn hand_page_over(&self, session: &Arc<ClientSession>, page: Fetched) {
+        let Some(page) = page else { return self.sessions.inbox_lost(session) };
+        let now = self.lease.now();
+        let levels: Vec<_> = page.items.iter().filter(|item| item.message.is_some()).map(|item| item.qos).collect();
+        let items = page.items.into_iter().map(|item| (item.number, delivery(item, now))).collect();
+        if session.take_page(items, page.next, page.more) {
+            for qos in levels {
+                self.delivery.charge_delivery(qos);
+                self.metrics.sent(qos);
+            }
+        }
+        self.delivery.note_missed(session, session.note_missed_events(page.missed_events));
+    }
+
+    async fn report_progress(&self, readers: &Readers) {
+        loop {
+            let sessions = readers.find(&readers.link.to_report.take().await);
+            let next_round = Instant::now() + REPORT_EVERY;
+            let reports = sessions
+                .iter()
+                .filter_map(|session| Some((session, session.inbox.as_deref()?, session.take_report()?)));
+            let reports: Vec<_> = reports.collect();
+            let of_one_term = reports.chunk_by(|one, other| one.1.incarnation == other.1.incarnation);
+            let proposals = of_one_term.flat_map(|reports| reports.chunks(REPORTED_AT_ONCE)).map(|reports| {
+                let lines = reports.iter().map(|(_, link, report)| link.progress(report.clone())).collect();
+                (reports, reports[0].1.propose(Operation::Progress(lines)))
+            });
+            let proposals: Vec<_> = proposals.collect();
+            for (reports, proposed) in proposals {
+                // Otherwise the serving term is over, and with it these connections.
+                let (stale, is_bounded_by_count) = match proposed.await {
+                    Ok(Outcome::Reported(stale)) => (stale, false),
+                    Ok(Outcome::ReportedByCount(stale)) => (stale, true),
+                    _ => continue,
+                };
+                for (session, link, report) in reports {
+                    match stale.contains(&link.attachment) {
+                        true => self.sessions.inbox_lost(session),
+                        false => session.report_committed(report, is_bounded_by_count),
+                    }
+                }
+            }
+            let _ = timeout_at(next_round, readers.link.report_now.notified()).await;
+        }
+    }
+}
+
+fn delivery(item: Item<Arc<Message>>, now: BootTime) -> Option<Delivery> {
+    Some(Delivery {
+        retain: item.retain,
+        subscription_ids: item.subscription_ids,
+        expires_at: item.expires_in_ms.map(|ms| now.plus_ms(ms)),
+        group: item.shared,
+        ..Delivery::new(item.message?, item.qos, now)
+    })
+}

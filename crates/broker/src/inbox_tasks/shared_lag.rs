@@ -1,0 +1,97 @@
+//! How far the members of shared subscriptions on this node are behind: messages they were given and have not acknowledged.
+//! A member with an inbox counts on the node that leads its inbox group.
+//!
+//! Counted now and then, not with every message. Clients choose the names of groups, so only so many of them become labels
+//! of a metric; one more metric counts all.
+
+use crate::{
+    inboxes::{Inboxes, queries::answer_if_leader},
+    resources::Resources,
+    subscriptions::Subscriptions,
+};
+use metrics::{Gauge, gauge};
+use parking_lot::Mutex;
+use rollcall_inbox::{Answer, Query};
+use rollcall_types::SHARE_PREFIX;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// All groups together.
+const LAG: &str = "rollcall_shared_lag";
+/// One group, by its whole filter.
+const GROUP_LAG: &str = "rollcall_shared_group_lag";
+/// Groups that have a value of their own, for as long as the process runs.
+const GROUPS_NAMED_MAX: usize = 100;
+/// Members that are looked at before others have their turn.
+const MEMBERS_AT_ONCE: usize = 64;
+/// Shared subscriptions that are read from an inbox group at once.
+const FILTERS_AT_ONCE: u32 = 16;
+
+/// Updates the lag metrics of shared subscriptions.
+pub struct SharedLag {
+    subscriptions: Arc<Subscriptions>,
+    inboxes: Arc<Inboxes>,
+    /// The groups that have their own gauge.
+    named_groups: Mutex<BTreeMap<Arc<str>, Gauge>>,
+}
+
+impl SharedLag {
+    pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>) -> Arc<Self> {
+        Arc::new(SharedLag {
+            subscriptions: resources.subscriptions.clone(),
+            inboxes: inboxes.clone(),
+            named_groups: Mutex::default(),
+        })
+    }
+
+    /// Counts what the shared subscriptions of this node are behind. To be called every now and then.
+    pub async fn count_shared_lag(&self) {
+        let mut lags = self.lags_in_inboxes().await;
+        for (looked_at, (group, member)) in self.subscriptions.members().into_iter().enumerate() {
+            if looked_at % MEMBERS_AT_ONCE == MEMBERS_AT_ONCE - 1 {
+                tokio::task::yield_now().await;
+            }
+            let lag = if member.has_inbox() { 0 } else { member.lag(&group) };
+            *lags.entry(group).or_default() += lag;
+        }
+        gauge!(LAG).set(value(lags.values().sum()));
+        let mut named = self.named_groups.lock();
+        for group in lags.keys() {
+            if named.len() < GROUPS_NAMED_MAX && !named.contains_key(group) {
+                named.insert(group.clone(), gauge!(GROUP_LAG, "group" => group.to_string()));
+            }
+        }
+        for (group, gauge) in named.iter() {
+            gauge.set(value(lags.get(group).copied().unwrap_or(0)));
+        }
+    }
+
+    async fn lags_in_inboxes(&self) -> BTreeMap<Arc<str>, usize> {
+        let mut lags = BTreeMap::new();
+        let Some(log) = self.inboxes.inbox_log() else { return lags };
+        let behind = |after: &str| Query::Filters {
+            prefix: SHARE_PREFIX.to_owned(),
+            after: after.to_owned(),
+            most: FILTERS_AT_ONCE,
+            members: u32::MAX,
+        };
+        for group in log.groups() {
+            let mut query = behind("");
+            while let Some(Answer::Filters(filters)) = answer_if_leader(&**log, group, &query)
+                && let Some(last) = filters.last()
+            {
+                query = behind(&last.filter);
+                for shared in filters {
+                    let lag: usize = shared.members.iter().map(|member| member.lag as usize).sum();
+                    *lags.entry(Arc::from(shared.filter)).or_default() += lag;
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+        lags
+    }
+}
+
+#[allow(clippy::cast_precision_loss)] // far below 2^52
+fn value(lag: usize) -> f64 {
+    lag as f64
+}

@@ -1,0 +1,52 @@
+//! The permission checks that the broker derives from the rules of `admission`.
+
+use crate::client_session::SessionIdentity;
+use rollcall_contracts::{Account, Admission, Asked};
+use rollcall_inbox::SessionView;
+use rollcall_routing::split_shared;
+use rollcall_types::{ClientId, Message, QoS};
+use std::net::IpAddr;
+
+/// What clients may not publish under: the broker's own topics, and what no subscription can ever match (MQTT 5.0, 4.8.2).
+const RESERVED: [&str; 3] = ["$events", "$SYS", "$share"];
+
+/// Whether the topic is a reserved one, or below it.
+pub(crate) fn is_reserved(topic: &str) -> bool {
+    RESERVED.iter().any(|root| topic.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
+}
+
+pub(crate) trait Permissions: Admission {
+    fn may_publish(&self, account: &Account, client_id: &str, message: &Message, source: IpAddr) -> bool {
+        let asked =
+            Asked { qos: message.qos, retain: message.retain, ..Asked::publish(client_id, &message.topic, source) };
+        !is_reserved(&message.topic) && self.may(account, &asked)
+    }
+
+    /// Checks the filter without its `$share` prefix: a group's name neither grants nor denies anything.
+    fn may_read(&self, account: &Account, client_id: &ClientId, filter: &str, qos: QoS, source: IpAddr) -> bool {
+        let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
+        self.may(account, &Asked { qos, ..Asked::subscribe(client_id.as_str(), filter, source) })
+    }
+
+    fn is_of_deleted_user(&self, session: &SessionView) -> bool {
+        let identity = SessionIdentity::from_bytes(&session.username, &session.identity);
+        identity.is_some_and(|identity| self.is_deleted(&identity.account))
+    }
+}
+
+impl Permissions for dyn Admission {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_brokers_own_topics_and_those_nobody_can_read_are_reserved() {
+        for reserved in ["$events", "$events/client_connected", "$SYS/x", "$SYS/", "$share/g/a"] {
+            assert!(is_reserved(reserved), "{reserved}");
+        }
+        for free in ["events", "$eventsx", "$SYSTEM/x", "$shared/x", "a/$SYS/x", "$sys/x", "/$SYS"] {
+            assert!(!is_reserved(free), "{free}");
+        }
+    }
+}

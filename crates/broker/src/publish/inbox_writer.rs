@@ -1,0 +1,158 @@
+//! From a publisher into the inbox groups. It is acknowledged when all of them have committed the message.
+//!
+//! A QoS 2 message of a client with an inbox is committed in that client's group alone, with its packet identifier. The other
+//! groups take it from there, so it is in all of them once or in none.
+
+use crate::{
+    client_session::{backpressure::wait_for_pressure, inbox_link::InboxLink},
+    connection::Connection,
+    delivery::{
+        shared::SharedDispatcher,
+        verdict::{LaterVerdict, Published, Taken, taken_under_lease},
+    },
+    inboxes::Inboxes,
+    metrics::Metrics,
+    publish::origin::Origin,
+    resources::Resources,
+};
+use futures_util::future::{BoxFuture, OptionFuture};
+use rollcall_contracts::{LeaseGate, Unserved};
+use rollcall_inbox::{Operation, Outcome, Publish, Recipients};
+use rollcall_session::{Order, PublishVerdict};
+use rollcall_types::{Home, InboxGroup, Message};
+use std::{num::NonZeroU16, sync::Arc};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// The groups that want a message.
+pub(crate) type Wanting = Vec<(InboxGroup, Recipients)>;
+
+/// Commits published messages to the inbox groups.
+pub(crate) struct InboxWriter {
+    metrics: Arc<Metrics>,
+    lease: Arc<dyn LeaseGate>,
+    publish_tasks: TaskTracker,
+    inboxes: Arc<Inboxes>,
+    shared: Arc<SharedDispatcher>,
+}
+
+impl InboxWriter {
+    pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>, shared: &Arc<SharedDispatcher>) -> Arc<Self> {
+        Arc::new(InboxWriter {
+            metrics: resources.metrics.clone(),
+            lease: resources.lease.clone(),
+            publish_tasks: resources.publish_tasks.clone(),
+            inboxes: inboxes.clone(),
+            shared: shared.clone(),
+        })
+    }
+
+    /// Proposes the message to each group now. Resolves when all have it.
+    pub(crate) fn write_to_inboxes(
+        self: &Arc<Self>,
+        from: &impl Origin,
+        message: &Arc<Message>,
+        id: u64,
+        wanting: Wanting,
+    ) -> BoxFuture<'static, Taken> {
+        let (incarnation, client_hash) = (from.incarnation(), from.client_hash());
+        let propose = |(group, to)| {
+            let publish = Publish { message: message.clone(), publisher: from.publisher(), id, to };
+            (group, self.inboxes.propose_publish(group, incarnation, publish))
+        };
+        let proposals: Vec<_> = wanting.into_iter().map(propose).collect();
+        let (this, message, began) = (self.clone(), message.clone(), Instant::now());
+        Box::pin(async move {
+            let (mut pressure, mut taken) = (0, Ok(()));
+            for (group, proposed) in proposals {
+                let Some(Ok(Outcome::Queued(queued))) = proposed.await else { return Err(PublishVerdict::Failed) };
+                pressure = pressure.max(queued.pressure);
+                for shared in queued.unserved {
+                    let unserved = Unserved { group: shared, tried: [Home::Inboxes(group)].into(), client_hash };
+                    taken = taken.and(Box::pin(this.shared.dispatch_for_publisher(&message, unserved)).await);
+                }
+            }
+            this.ease_inboxes(began, pressure).await;
+            taken.and(taken_under_lease(&*this.lease, incarnation))
+        })
+    }
+
+    /// Slows a publisher down before an inbox is full.
+    async fn ease_inboxes(&self, began: Instant, pressure: u32) {
+        if pressure > 0 {
+            self.metrics.acknowledgements_delayed.increment(1);
+            Box::pin(sleep_until(began + wait_for_pressure(pressure))).await;
+        }
+    }
+
+    /// Commits a QoS 2 message with its identifier, once the sessions without an inbox have it: afterwards nobody would
+    /// bring it to them again.
+    pub(super) fn accept(
+        self: &Arc<Self>,
+        (from, packet_id): (Arc<Connection>, NonZeroU16),
+        (message, id): (Arc<Message>, u64),
+        mut others: Wanting,
+        direct: Published,
+    ) -> Published {
+        let Some(link) = from.session.inbox.as_deref() else { return direct };
+        let publish = (!others.is_empty()).then(|| {
+            let own = others.iter().position(|(group, _)| *group == link.group.id);
+            let to = own.map(|own| others.remove(own).1).unwrap_or_default();
+            Publish { message: message.clone(), publisher: Some((from.client_id.clone(), from.epoch)), id, to }
+        });
+        let now = self.lease.now();
+        let others_here = others.iter().filter_map(|(group, _)| self.inboxes.groups.get(group));
+        let probed: Vec<_> =
+            others_here.filter(|other| other.probe.is_due(message.payload.len(), now)).cloned().collect();
+        let accept = Operation::Accept { attachment: link.attachment, packet_id, publish, others };
+        let proposed = self.propose_in_turn(link, accept, direct);
+        let (this, began) = (self.clone(), Instant::now());
+        let all = Box::pin(async move {
+            let outcome = proposed.await;
+            if let Ok(Outcome::Queued(queued)) = &outcome {
+                let mut pressure = queued.pressure;
+                for other in probed {
+                    let asked = other.probe.ask(&*other.link.log, other.link.id, &message.topic, began, now);
+                    pressure = pressure.max(Box::pin(asked).await);
+                }
+                this.ease_inboxes(began, pressure).await;
+                return Ok(());
+            }
+            match outcome {
+                // Nothing was proposed.
+                Err(rejected @ PublishVerdict::QueueFull { .. }) => return Err(rejected),
+                // A refusal would free an identifier that may be noted.
+                Err(_) => from.order(Order::NodeLost),
+                Ok(_) => from.order(Order::Takeover),
+            };
+            Err(PublishVerdict::Failed)
+        });
+        Published::Later(LaterVerdict { matched: true, all })
+    }
+
+    /// Proposes behind the client's earlier messages, once `direct` is accepted. At most as many wait as it has under way.
+    fn propose_in_turn(
+        &self,
+        link: &InboxLink,
+        accept: Operation,
+        direct: Published,
+    ) -> BoxFuture<'static, Result<Outcome, PublishVerdict>> {
+        let mut accepting = link.accepting.lock();
+        let earlier = accepting.take().filter(|earlier| !earlier.is_cancelled());
+        if earlier.is_none() && matches!(direct, Published::Now(PublishVerdict::Accepted { .. })) {
+            let proposed = link.propose(accept);
+            return Box::pin(async move { proposed.await.or(Err(PublishVerdict::Failed)) });
+        }
+        let turn = accepting.insert(CancellationToken::new()).clone().drop_guard();
+        let (group, incarnation) = (link.group.clone(), link.incarnation);
+        let task = self.publish_tasks.spawn(async move {
+            let verdict = direct.verdict().await;
+            OptionFuture::from(earlier.map(CancellationToken::cancelled_owned)).await;
+            let PublishVerdict::Accepted { .. } = verdict else { return Err(verdict) };
+            let proposed = group.log.propose(group.id, incarnation, accept);
+            drop(turn);
+            proposed.await.or(Err(PublishVerdict::Failed))
+        });
+        Box::pin(async move { task.await.unwrap_or(Err(PublishVerdict::Failed)) })
+    }
+}

@@ -1,0 +1,31 @@
+//! The handles from which the broker's components are built. Each component clones only those that it uses.
+
+use crate::{
+    config::BrokerConfig,
+    connection::{expiry::Expiries, registry::Registry, sockets::Sockets},
+    metrics::Metrics,
+    peers::PeerClient,
+    subscriptions::Subscriptions,
+};
+use rollcall_contracts::{Admission, LeaseGate, OwnerLinks, PeerPublisher, PresenceStore};
+use std::sync::Arc;
+use tokio_util::task::TaskTracker;
+
+pub(crate) struct Resources {
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) store: Arc<dyn PresenceStore>,
+    pub(crate) lease: Arc<dyn LeaseGate>,
+    pub(crate) admission: Arc<dyn Admission>,
+    pub(crate) peers: Arc<dyn PeerPublisher>,
+    pub(crate) owners: Option<Arc<dyn OwnerLinks>>,
+    pub(crate) peer_client: PeerClient,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) sockets: Arc<Sockets>,
+    pub(crate) expiries: Arc<Expiries>,
+    pub(crate) subscriptions: Arc<Subscriptions>,
+    /// Session work that must finish even if its CONNECT or SUBSCRIBE is cancelled.
+    pub(crate) session_tasks: TaskTracker,
+    /// Publishes that must finish even if their publisher disconnects.
+    pub(crate) publish_tasks: TaskTracker,
+}

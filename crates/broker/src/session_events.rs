@@ -1,0 +1,181 @@
+//! Events that only this node knows of: subscription changes, ended sessions, queue overflows and certificates.
+
+use crate::{
+    client_session::ClientSession,
+    config::BrokerConfig,
+    connection::Connection,
+    metrics::{DropReason, Metrics},
+    resources::Resources,
+    subscriptions::{Granted, Subscriptions},
+};
+use parking_lot::Mutex;
+use rollcall_contracts::{
+    CertificateEvent, LeaseGate, PeerPublisher, PresenceStore, QueueOverflowed, SessionEnded, SessionEvent,
+    SubscriptionChange,
+};
+use rollcall_inbox::{EndedSession, Overflow};
+use rollcall_types::{BootTime, ClientId, Epoch, Message, MessageProperties, QoS};
+use std::{
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
+use tokio::sync::mpsc;
+
+/// Most session events that wait to be published; further ones count as dropped.
+const WAITING_MAX: usize = 4096;
+
+pub(crate) struct QueuedEvent {
+    pub(crate) about: ClientId,
+    pub(crate) message: Arc<Message>,
+}
+
+const WARNING_WINDOW_MS: u64 = 10_000;
+const WARNINGS_PER_WINDOW_MAX: u32 = 20;
+
+/// Limits the warnings about full queues, of which a fleet can have millions.
+#[derive(Default)]
+pub(crate) struct OverflowWarnings(Mutex<(BootTime, u32)>);
+
+/// Queues the events that only this node knows of, in order.
+pub struct SessionEvents {
+    config: Arc<BrokerConfig>,
+    metrics: Arc<Metrics>,
+    store: Arc<dyn PresenceStore>,
+    lease: Arc<dyn LeaseGate>,
+    peers: Arc<dyn PeerPublisher>,
+    subscriptions: Arc<Subscriptions>,
+    queue: mpsc::Sender<QueuedEvent>,
+    pub(crate) waiting: Mutex<Option<mpsc::Receiver<QueuedEvent>>>,
+    overflow_warnings: OverflowWarnings,
+}
+
+impl SessionEvents {
+    pub(crate) fn new(resources: &Resources) -> Arc<Self> {
+        let (queue, waiting) = mpsc::channel(WAITING_MAX);
+        Arc::new(SessionEvents {
+            config: resources.config.clone(),
+            metrics: resources.metrics.clone(),
+            store: resources.store.clone(),
+            lease: resources.lease.clone(),
+            peers: resources.peers.clone(),
+            subscriptions: resources.subscriptions.clone(),
+            queue,
+            waiting: Mutex::new(Some(waiting)),
+            overflow_warnings: OverflowWarnings::default(),
+        })
+    }
+
+    /// A subscription of a session came or went. Never waits.
+    pub(crate) fn subscription_changed(
+        &self,
+        connection: &Connection,
+        change: SubscriptionChange,
+        filter: &str,
+        granted: Granted,
+        user: &[(String, String)],
+    ) {
+        self.queue_event(change.topic(), &connection.client_id, |at_ms| {
+            SessionEvent {
+                change,
+                client_id: &connection.client_id,
+                username: &connection.account.username,
+                peer_host: connection.source,
+                node: &self.config.node_name,
+                filter,
+                qos: granted.qos,
+                subscription_id: granted.subscription_id,
+                user,
+                epoch: connection.epoch,
+                claim: self.store.claim_known(&connection.client_id, connection.epoch),
+                at_ms,
+            }
+            .to_json()
+        });
+    }
+
+    /// A session ended and took so many subscriptions along. Never waits.
+    pub(crate) fn subscriptions_ended(&self, session: &ClientSession, subscriptions: usize) {
+        let (client_id, username) = (&session.client_id, &session.username);
+        if subscriptions > 0 {
+            self.session_ended(client_id, username, session.epoch(), subscriptions);
+        }
+    }
+
+    /// The same of sessions that an inbox group has ended.
+    pub fn sessions_ended(&self, sessions: Vec<EndedSession>) {
+        for ended in sessions.iter().filter(|ended| ended.subscriptions > 0) {
+            self.session_ended(&ended.client_id, &ended.username, ended.epoch, ended.subscriptions as usize);
+        }
+    }
+
+    fn session_ended(&self, client_id: &ClientId, username: &str, epoch: Epoch, subscriptions: usize) {
+        self.queue_event(SessionEnded::TOPIC, client_id, |at_ms| {
+            SessionEnded { client_id, username, node: &self.config.node_name, subscriptions, epoch, at_ms }.to_json()
+        });
+    }
+
+    /// A certificate was registered or rejected at a connect to this node. Never waits.
+    pub fn publish_certificate_event(&self, event: &CertificateEvent<'_>) {
+        let Ok(about) = ClientId::new(event.client_id) else { return };
+        self.queue_event(event.outcome.topic(), &about, |at_ms| event.to_json(&self.config.node_name, at_ms));
+    }
+
+    /// Queues an event for whoever wants it, on any node; nothing is made of it where nobody does.
+    fn queue_event(&self, topic: &str, about: &ClientId, json: impl FnOnce(u64) -> String) {
+        let spread = self.peers.spread_about(topic, about);
+        if spread.peers.is_empty() && spread.inboxes.is_empty() && !self.subscriptions.has_match(topic) {
+            return;
+        }
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let at_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        let queued = QueuedEvent { about: about.clone(), message: Arc::new(event(topic, json(at_ms))) };
+        if self.queue.try_send(queued).is_err() {
+            self.metrics.dropped(DropReason::EventsFull);
+        }
+    }
+
+    /// Logs one warning, and publishes an event for each session.
+    pub(crate) fn report_overflows(&self, overflows: &[Overflow]) {
+        let Some(first) = overflows.first() else { return };
+        if self.overflow_warnings.is_due(self.lease.now()) {
+            tracing::warn!(
+                client_id = ?first.client_id.as_str(),
+                other_sessions = overflows.len() - 1,
+                "the queue of a session is full and drops messages; raise limits.client_queue_messages, \
+                 limits.client_queue_bytes or limits.inbox_bytes, or change limits.queue_full"
+            );
+        }
+        for Overflow { client_id, username, epoch, dropped } in overflows {
+            self.queue_event(QueueOverflowed::TOPIC, client_id, |at_ms| {
+                let node = &self.config.node_name;
+                QueueOverflowed { client_id, username, node, dropped: *dropped, epoch: *epoch, at_ms }.to_json()
+            });
+        }
+    }
+}
+
+/// At the highest QoS, so that each subscriber gets it at its own.
+pub(crate) fn event(topic: &str, json: String) -> Message {
+    Message {
+        topic: topic.to_owned(),
+        payload: json.into_bytes(),
+        qos: QoS::ExactlyOnce,
+        retain: false,
+        properties: MessageProperties {
+            utf8_payload: true,
+            content_type: Some("application/json".to_owned()),
+            ..MessageProperties::default()
+        },
+    }
+}
+
+impl OverflowWarnings {
+    fn is_due(&self, now: BootTime) -> bool {
+        let (since, count) = &mut *self.0.lock();
+        if now.since(*since) >= WARNING_WINDOW_MS {
+            (*since, *count) = (now, 0);
+        }
+        *count = count.saturating_add(1);
+        *count <= WARNINGS_PER_WINDOW_MAX
+    }
+}

@@ -1,0 +1,133 @@
+//! A shared subscription ends with its last member, and its backlog is dropped. Both happen in the background, so a new member
+//! waits for them: it would otherwise receive that backlog.
+
+use crate::{
+    connection::Connection, inboxes::Inboxes, permissions::Permissions, resources::Resources,
+    subscriptions::Subscriptions,
+};
+use futures_util::future::{OptionFuture, join_all};
+use rollcall_contracts::{Admission, InboxLog, PeerPublisher, PresenceStore};
+use rollcall_inbox::{Answer, Query, Reader};
+use rollcall_types::{ClientId, InboxGroup, LogIndex};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
+
+/// Covers an election. After it the client subscribes anyway, so that one unavailable group blocks no subscription.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Members of one group that are checked for a deleted user at a time.
+const MEMBERS_PAGE: u32 = 64;
+
+/// Waits for the cleanup of an ended shared subscription.
+pub(crate) struct ShareCleanup {
+    store: Arc<dyn PresenceStore>,
+    admission: Arc<dyn Admission>,
+    peers: Arc<dyn PeerPublisher>,
+    subscriptions: Arc<Subscriptions>,
+    inboxes: Arc<Inboxes>,
+}
+
+impl ShareCleanup {
+    pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>) -> Arc<Self> {
+        Arc::new(ShareCleanup {
+            store: resources.store.clone(),
+            admission: resources.admission.clone(),
+            peers: resources.peers.clone(),
+            subscriptions: resources.subscriptions.clone(),
+            inboxes: inboxes.clone(),
+        })
+    }
+
+    /// Returns when these shared subscriptions hold nothing that an ended subscription of the same name left behind.
+    pub(super) async fn await_ended_shares(&self, connection: &Connection, filters: &[Arc<str>]) {
+        let Some(log) = self.inboxes.inbox_log().map(Arc::as_ref) else { return };
+        let cleanup = async {
+            if !connection.session.has_inbox() {
+                retry(|| self.delete_replaced_inbox(connection)).await;
+            }
+            for filter in filters {
+                if self.admission.last_deletion(&connection.account.username).is_some() {
+                    let purge = |group| retry(move || self.delete_members_of_deleted_users(log, group, filter));
+                    join_all(log.groups().into_iter().map(purge)).await;
+                }
+                self.await_dropped_or_owned(log, filter).await;
+            }
+        };
+        let _ = timeout(CLEANUP_TIMEOUT, cleanup).await;
+    }
+
+    /// A clean start without session expiry does not attach, so the client's previous inbox may still exist.
+    async fn delete_replaced_inbox(&self, connection: &Connection) -> Option<()> {
+        let previous = self.inboxes.session_in_inbox(&connection.client_id).await.ok()?;
+        if let Some(previous) = previous.filter(|previous| previous.epoch < connection.epoch) {
+            self.inboxes.delete_in_inbox(&connection.client_id, previous.epoch).await.ok()?;
+        }
+        Some(())
+    }
+
+    /// `None` until the group has no member, or one of an existing user.
+    async fn delete_members_of_deleted_users(&self, log: &dyn InboxLog, group: InboxGroup, filter: &str) -> Option<()> {
+        let query = Query::Filters { prefix: filter.to_owned(), after: String::new(), most: 1, members: MEMBERS_PAGE };
+        let (_, Answer::Filters(found)) = log.query(group, query).await.ok()? else { return None };
+        let Some(found) = found.into_iter().find(|one| one.filter == filter) else { return Some(()) };
+        for member in found.members {
+            if !self.delete_if_of_deleted_user(&member.client_id).await? {
+                return Some(());
+            }
+        }
+        None
+    }
+
+    /// False if the session exists and its user does too.
+    async fn delete_if_of_deleted_user(&self, client_id: &ClientId) -> Option<bool> {
+        let Some(session) = self.inboxes.session_in_inbox(client_id).await.ok()? else { return Some(true) };
+        if !self.admission.is_of_deleted_user(&session) {
+            return Some(false);
+        }
+        // The client id is freed first: after a failure, only the inbox shows that this is still to do.
+        self.store.record_session_expiry(client_id, session.epoch, 0).ok()?.await.ok()?;
+        self.inboxes.delete_in_inbox(client_id, session.epoch).await.ok().map(|_| true)
+    }
+
+    /// Returns when the filter has no parked messages, or has a member that they belong to. Only the leaders drop them.
+    async fn await_dropped_or_owned(&self, log: &dyn InboxLog, filter: &Arc<str>) {
+        let groups = log.groups();
+        let parked = || join_all(groups.iter().map(|&group| retry(move || has_parked(log, group, filter))));
+        let first = parked().await;
+        if first.iter().all(|(_, has_parked)| !has_parked) {
+            return;
+        }
+        let dropped = retry(|| async { parked().await.iter().all(|(_, has_parked)| !has_parked).then_some(()) });
+        let owned = async {
+            // Until then, the routes may still name the member that has left.
+            let board = self.subscriptions.route_board();
+            let known = |(&group, &(index, _)): (&InboxGroup, &(LogIndex, bool))| {
+                OptionFuture::from(board.as_ref().map(|board| board.inbox_routes_known(group, index)))
+            };
+            join_all(groups.iter().zip(&first).map(known)).await;
+            retry(|| async { (!self.peers.member_homes(filter).is_empty()).then_some(()) }).await;
+        };
+        tokio::select! {
+            () = dropped => {}
+            () = owned => {}
+        }
+    }
+}
+
+async fn has_parked(log: &dyn InboxLog, group: InboxGroup, filter: &Arc<str>) -> Option<(LogIndex, bool)> {
+    match log.query(group, Query::Numbers(vec![Reader::Parked(filter.clone())])).await {
+        Ok((index, Answer::Numbers(numbers))) => Some((index, numbers.iter().any(|range| !range.is_empty()))),
+        _ => None,
+    }
+}
+
+/// The caller bounds it with [`CLEANUP_TIMEOUT`].
+async fn retry<T, F: Future<Output = Option<T>>>(attempt: impl Fn() -> F) -> T {
+    loop {
+        if let Some(result) = attempt().await {
+            return result;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}

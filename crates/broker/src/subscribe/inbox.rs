@@ -1,0 +1,40 @@
+//! Subscriptions of a session with an inbox are written to its group before they are answered.
+
+use crate::{connection::Connection, subscribe::SubscribeHandler, subscriptions::PathChange};
+use rollcall_contracts::Announced;
+use rollcall_inbox::{RetainedBookmark, Subscription};
+use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer};
+use rollcall_types::QoS;
+use std::{num::NonZeroU32, sync::Arc};
+
+impl SubscribeHandler {
+    /// Writes what a SUBSCRIBE was granted. `None` for a session without an inbox.
+    pub(super) fn write_subscriptions(
+        self: &Arc<Self>,
+        connection: &Connection,
+        subscription_id: Option<NonZeroU32>,
+        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+        answers: &[SubscribeAnswer],
+        paths: PathChange,
+    ) -> Option<Announced> {
+        let link = connection.session.inbox.as_ref()?;
+        let mut granted = Vec::new();
+        for ((requested, _), answer) in filters.iter().zip(answers) {
+            let SubscribeAnswer::Granted { qos, .. } = *answer else { continue };
+            let RequestedSubscription { filter, no_local, retain_as_published, .. } = requested.clone();
+            let retained = (qos > QoS::AtMostOnce && requested.gets_retained(answer)).then(RetainedBookmark::default);
+            if retained.is_some() {
+                link.begin_copies(&filter);
+            }
+            granted.push(Subscription { filter, qos, no_local, retain_as_published, subscription_id, retained });
+        }
+        if granted.is_empty() {
+            return None;
+        }
+        connection.session.pause_reading();
+        if paths.into_inbox || paths.out_of_inbox {
+            return Some(self.subscribe_with_path_change(connection.session.clone(), granted, paths));
+        }
+        Some(self.inboxes.subscribe_inbox(link, granted))
+    }
+}

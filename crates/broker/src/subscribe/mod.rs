@@ -1,0 +1,245 @@
+//! Subscribing and unsubscribing: what a client asks for is authorised, stored, announced, and answered. What is kept is in
+//! `mod.rs`.
+
+pub(crate) mod announce;
+pub(crate) mod ended_shares;
+pub(crate) mod inbox;
+pub(crate) mod path_change;
+
+use crate::{
+    access::AccessEnforcer,
+    config::BrokerConfig,
+    connection::Connection,
+    inboxes::Inboxes,
+    instance_limits::InstanceLimits,
+    metrics::Metrics,
+    peers::PeerClient,
+    permissions::Permissions,
+    publish::rate_wait::{in_line, wait_ms},
+    resources::Resources,
+    session_events::SessionEvents,
+    sessions::Sessions,
+    subscribe::{
+        announce::{LaterAnswers, Subscribed},
+        ended_shares::ShareCleanup,
+    },
+    subscriptions::{Entered, Granted, Most, NotAdded, PathChange, Subscriptions},
+};
+use rollcall_contracts::{Admission, CapacityLimit, LeaseGate, Rated, SubscriptionChange};
+use rollcall_routing::split_shared;
+use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer, UnsubscribeAnswer};
+use std::{num::NonZeroU32, sync::Arc};
+use tokio_util::task::TaskTracker;
+
+/// Too many UNSUBSCRIBE packets in this second.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OverRate {
+    /// Milliseconds to wait, at least 1.
+    pub retry_after_ms: u64,
+}
+
+/// Handles SUBSCRIBE and UNSUBSCRIBE.
+pub struct SubscribeHandler {
+    config: Arc<BrokerConfig>,
+    metrics: Arc<Metrics>,
+    lease: Arc<dyn LeaseGate>,
+    admission: Arc<dyn Admission>,
+    peer_client: PeerClient,
+    subscriptions: Arc<Subscriptions>,
+    session_tasks: TaskTracker,
+    session_events: Arc<SessionEvents>,
+    inboxes: Arc<Inboxes>,
+    limits: Arc<InstanceLimits>,
+    sessions: Arc<Sessions>,
+    access: Arc<AccessEnforcer>,
+    share_cleanup: Arc<ShareCleanup>,
+    /// Queues the MQTT 3 clients whose UNSUBSCRIBE waits for quota.
+    rate_waiters: tokio::sync::Mutex<()>,
+}
+
+impl SubscribeHandler {
+    pub(crate) fn new(
+        resources: &Resources,
+        session_events: &Arc<SessionEvents>,
+        inboxes: &Arc<Inboxes>,
+        limits: &Arc<InstanceLimits>,
+        sessions: &Arc<Sessions>,
+        access: &Arc<AccessEnforcer>,
+        share_cleanup: &Arc<ShareCleanup>,
+    ) -> Arc<Self> {
+        Arc::new(SubscribeHandler {
+            config: resources.config.clone(),
+            metrics: resources.metrics.clone(),
+            lease: resources.lease.clone(),
+            admission: resources.admission.clone(),
+            peer_client: resources.peer_client.clone(),
+            subscriptions: resources.subscriptions.clone(),
+            session_tasks: resources.session_tasks.clone(),
+            session_events: session_events.clone(),
+            inboxes: inboxes.clone(),
+            limits: limits.clone(),
+            sessions: sessions.clone(),
+            access: access.clone(),
+            share_cleanup: share_cleanup.clone(),
+            rate_waiters: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// The same for an UNSUBSCRIBE that [`SubscribeHandler::unsubscribe`] refused, which then goes on with
+    /// [`SubscribeHandler::unsubscribe_again`].
+    pub async fn room_to_unsubscribe(self: Arc<Self>, retry_after_ms: u64) {
+        let admit = || self.admission.admit(Rated::Unsubscribes);
+        in_line(&self.rate_waiters, Some(retry_after_ms), admit, || {}).await;
+    }
+
+    /// Subscribes, and waits until the other nodes know. Each filter gets an answer in its place; those with a code are
+    /// refused already.
+    pub fn subscribe(
+        self: &Arc<Self>,
+        connection: &Arc<Connection>,
+        subscription_id: Option<NonZeroU32>,
+        user: &[(String, String)],
+        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+    ) -> Subscribed {
+        self.limits.ask(CapacityLimit::Subscriptions, filters.len());
+        if self.admission.admit(Rated::Subscribes).is_err() {
+            let refuse =
+                |(_, refused): &(_, Option<_>)| SubscribeAnswer::Refused(refused.unwrap_or(ReasonCode::QuotaExceeded));
+            return Subscribed::Now(filters.iter().map(refuse).collect());
+        }
+        let joined = self.shares_to_join(connection, filters);
+        if joined.is_empty() {
+            return self.add_subscriptions(connection, subscription_id, user, filters);
+        }
+        let (this, connection, user, filters) = (self.clone(), connection.clone(), user.to_vec(), filters.to_vec());
+        Subscribed::Later(LaterAnswers(Box::pin(async move {
+            this.share_cleanup.await_ended_shares(&connection, &joined).await;
+            match this.add_subscriptions(&connection, subscription_id, &user, &filters) {
+                Subscribed::Now(answers) => answers,
+                Subscribed::Later(answers) => answers.await,
+            }
+        })))
+    }
+
+    /// The shared subscriptions that the session is about to join, if the cluster can hold parked messages for them.
+    fn shares_to_join(
+        &self,
+        connection: &Connection,
+        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+    ) -> Vec<Arc<str>> {
+        let joins = |(requested, refused): &&(RequestedSubscription, Option<ReasonCode>)| {
+            refused.is_none()
+                && split_shared(&requested.filter).is_some()
+                && self.inboxes.inbox_log().is_some_and(|log| log.has_format_7())
+                && !self.subscriptions.contains(&connection.session, &requested.filter)
+                && self.refuse_subscription(connection, requested).is_none()
+        };
+        filters.iter().filter(joins).map(|(requested, _)| requested.filter.as_str().into()).collect()
+    }
+
+    fn add_subscriptions(
+        self: &Arc<Self>,
+        connection: &Arc<Connection>,
+        subscription_id: Option<NonZeroU32>,
+        user: &[(String, String)],
+        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+    ) -> Subscribed {
+        let access_version = self.admission.access_version();
+        let most = Most { of_client: self.config.client_filters, in_all: self.limits.subscriptions_here_max() };
+        let mut paths = PathChange::default();
+        let answer = |(requested, refused): &(RequestedSubscription, Option<ReasonCode>)| {
+            let refused = refused.or_else(|| self.refuse_subscription(connection, requested));
+            if let Some(code) = refused {
+                return SubscribeAnswer::Refused(code);
+            }
+            match self.subscriptions.add(connection, requested, subscription_id, most) {
+                Ok(Entered { is_new, path }) => {
+                    paths.into_inbox |= path.into_inbox;
+                    paths.out_of_inbox |= path.out_of_inbox;
+                    let granted = Granted { qos: requested.qos, subscription_id };
+                    let filter = requested.filter.as_str();
+                    self.session_events.subscription_changed(
+                        connection,
+                        SubscriptionChange::Subscribed,
+                        filter,
+                        granted,
+                        user,
+                    );
+                    SubscribeAnswer::Granted { qos: requested.qos, is_new }
+                }
+                Err(NotAdded::NotHeld) => SubscribeAnswer::Refused(ReasonCode::UnspecifiedError),
+                Err(NotAdded::TooMany(limit)) => {
+                    self.metrics.limited(limit);
+                    SubscribeAnswer::Refused(ReasonCode::QuotaExceeded)
+                }
+            }
+        };
+        let answers: Vec<_> = filters.iter().map(answer).collect();
+        let written = self.write_subscriptions(connection, subscription_id, filters, &answers, paths);
+        // Whoever looked through the subscriptions meanwhile may not have seen these.
+        if self.admission.access_version() != access_version {
+            self.access.recheck(connection);
+            // One that was taken away before it was written is in the inbox again.
+            for (requested, _) in filters
+                .iter()
+                .filter(|(one, _)| written.is_some() && self.refuse_subscription(connection, one).is_some())
+            {
+                self.sessions.take_subscription(connection, &requested.filter, &[]);
+            }
+        }
+        self.limits.count_subscriptions();
+        self.announced(connection, filters, answers, written)
+    }
+
+    /// Unsubscribes.
+    ///
+    /// # Errors
+    /// When there are too many in this second. Nothing has changed.
+    pub fn unsubscribe(
+        self: &Arc<Self>,
+        connection: &Arc<Connection>,
+        filters: &[String],
+        user: &[(String, String)],
+    ) -> Result<Vec<UnsubscribeAnswer>, OverRate> {
+        let over = |refusal| OverRate { retry_after_ms: wait_ms(refusal) };
+        self.admission.admit(Rated::Unsubscribes).map_err(over)?;
+        Ok(self.unsubscribe_again(connection, filters, user))
+    }
+
+    /// Unsubscribes after [`SubscribeHandler::room_to_unsubscribe`].
+    pub fn unsubscribe_again(
+        self: &Arc<Self>,
+        connection: &Arc<Connection>,
+        filters: &[String],
+        user: &[(String, String)],
+    ) -> Vec<UnsubscribeAnswer> {
+        let mut out_of_inbox = false;
+        let remove = |filter: &String| match self.sessions.remove_from_table(connection, filter, user) {
+            Some(Granted { qos, .. }) => {
+                out_of_inbox |=
+                    connection.session.reads_from_inbox(qos) && connection.session.may_overlap_qos_0(filter);
+                UnsubscribeAnswer::Removed
+            }
+            None => UnsubscribeAnswer::NoneThere,
+        };
+        let answers = filters.iter().map(remove).collect();
+        self.write_unsubscribe(&connection.session, filters.to_vec(), out_of_inbox);
+        self.limits.count_subscriptions();
+        answers
+    }
+
+    fn refuse_subscription(&self, connection: &Connection, requested: &RequestedSubscription) -> Option<ReasonCode> {
+        if self.config.refused_filter == Some(requested.filter.as_str()) {
+            return Some(ReasonCode::UnspecifiedError);
+        }
+        let client_id = &connection.client_id;
+        let allowed = self.admission.may_read(
+            &connection.account,
+            client_id,
+            &requested.filter,
+            requested.qos,
+            connection.source,
+        );
+        (!allowed).then_some(ReasonCode::NotAuthorized)
+    }
+}

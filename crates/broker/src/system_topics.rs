@@ -1,0 +1,106 @@
+//! `$SYS/broker/…`: what this node publishes about itself, under the field's usual names, few and cheap.
+//!
+//! Nothing is stored: the values are made when somebody subscribes, as if they were retained, and anew each time
+//! [`SystemTopics::publish_system_topics`] is called, for those that subscribe to them here.
+
+use crate::{
+    client_session::backpressure::Slow, connection::Connection, delivery::LocalDelivery,
+    instance_limits::InstanceLimits, metrics::Metrics, resources::Resources, sessions::Sessions,
+};
+use rollcall_contracts::{LeaseGate, NodeDelivery};
+use rollcall_routing::filter_matches;
+use rollcall_session::Delivery;
+use rollcall_types::{Message, MessageProperties, QoS};
+use std::{
+    num::NonZeroU32,
+    sync::{Arc, atomic::Ordering},
+    time::Instant,
+};
+
+/// What all of them begin with.
+const ROOT: &str = "$SYS/broker/";
+
+/// Publishes the `$SYS/broker/` values.
+pub struct SystemTopics {
+    metrics: Arc<Metrics>,
+    lease: Arc<dyn LeaseGate>,
+    limits: Arc<InstanceLimits>,
+    delivery: Arc<LocalDelivery>,
+    sessions: Arc<Sessions>,
+    started: Instant,
+}
+
+impl SystemTopics {
+    pub(crate) fn new(
+        resources: &Resources,
+        limits: &Arc<InstanceLimits>,
+        delivery: &Arc<LocalDelivery>,
+        sessions: &Arc<Sessions>,
+    ) -> Arc<Self> {
+        Arc::new(SystemTopics {
+            metrics: resources.metrics.clone(),
+            lease: resources.lease.clone(),
+            limits: limits.clone(),
+            delivery: delivery.clone(),
+            sessions: sessions.clone(),
+            started: Instant::now(),
+        })
+    }
+
+    /// The present values, to the subscribers on this node. To be called every now and then.
+    pub fn publish_system_topics(&self) {
+        for (name, value) in self.system_values() {
+            self.delivery.deliver(&Arc::new(message(name, value)), None, &NodeDelivery::whole(), &mut Slow::default());
+        }
+    }
+
+    /// What a new subscription matches of the present values.
+    pub(crate) fn send_system_topics(
+        &self,
+        connection: &Arc<Connection>,
+        filter: &str,
+        subscription_id: Option<NonZeroU32>,
+    ) {
+        if !filter.starts_with("$SYS/") {
+            return;
+        }
+        for (name, value) in self.system_values() {
+            let message = message(name, value);
+            if filter_matches(filter, &message.topic) {
+                let now = self.lease.now();
+                let delivery = Delivery {
+                    retain: true,
+                    subscription_ids: subscription_id.into_iter().collect(),
+                    ..Delivery::new(Arc::new(message), QoS::AtMostOnce, now)
+                };
+                self.delivery.queue(&connection.session, delivery, now, &mut Slow::default());
+            }
+        }
+    }
+
+    fn system_values(&self) -> [(&'static str, String); 9] {
+        let totals = &self.metrics.totals;
+        let (online, away) = (self.sessions.sessions_online(), self.sessions.sessions_kept());
+        [
+            ("version", format!("rollcall {}", env!("CARGO_PKG_VERSION"))),
+            ("uptime", format!("{} seconds", self.started.elapsed().as_secs())),
+            ("clients/connected", online.to_string()),
+            ("clients/disconnected", away.to_string()),
+            ("clients/total", (online + away).to_string()),
+            ("subscriptions/count", self.limits.subscriptions_held().to_string()),
+            ("messages/received", totals.received.load(Ordering::Relaxed).to_string()),
+            ("messages/sent", totals.sent.load(Ordering::Relaxed).to_string()),
+            ("publish/messages/dropped", totals.dropped.load(Ordering::Relaxed).to_string()),
+        ]
+    }
+}
+
+fn message(name: &str, value: String) -> Message {
+    Message {
+        topic: format!("{ROOT}{name}"),
+        payload: value.into_bytes(),
+        qos: QoS::AtMostOnce,
+        retain: true,
+        properties: MessageProperties::default(),
+    }
+}

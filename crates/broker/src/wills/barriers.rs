@@ -1,0 +1,27 @@
+//! Keeps a client's new messages behind the will of its previous connection, although QoS 0 bypasses the inboxes.
+//!
+//! Before CONNACK, the client's node sends a marker to the nodes of the will's subscribers. The marker follows a QoS 0 will and
+//! precedes the client's QoS 0 messages in the same stream. For a will in an inbox, it places a barrier in the session.
+
+use crate::wills::Wills;
+use rollcall_contracts::{FanOut, NodeDelivery};
+use rollcall_types::{ClientId, Message, MessageProperties, QoS};
+use std::sync::Arc;
+
+impl Wills {
+    /// The will is in its inboxes, or on its way to other nodes at QoS 0. Returns when no later message can overtake it.
+    pub(super) async fn order_behind_will(&self, client_id: &ClientId, topic: &str, qos: QoS) {
+        if self.inboxes.inbox_log().is_none()
+            || (qos > QoS::AtMostOnce && self.peers.spread_about(topic, client_id).inboxes.is_empty())
+        {
+            return;
+        }
+        let properties = MessageProperties::default();
+        let marker = Message { topic: topic.to_owned(), payload: Vec::new(), qos, retain: false, properties };
+        self.delivery.place_barriers(&marker);
+        let nodes = self.peers.spread(topic, QoS::AtMostOnce, 0).peers.into_iter().filter(|(_, part)| part.plain);
+        let peers = nodes.map(|(node, _)| (node, NodeDelivery::none())).collect();
+        let spread = FanOut { here: NodeDelivery::none(), peers, inboxes: Vec::new(), view: None };
+        self.peers.clone().publish(Arc::new(marker), spread).await.taken.await;
+    }
+}

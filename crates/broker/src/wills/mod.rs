@@ -1,0 +1,120 @@
+//! Wills. Each node delivers a due will from the feed to its own subscribers, and inbox groups take it from the feed too.
+
+pub(crate) mod barriers;
+pub(crate) mod displaced;
+pub(crate) mod permission;
+pub(crate) mod untaken;
+
+use crate::{
+    client_session::backpressure::Slow,
+    delivery::{
+        LocalDelivery,
+        shared::{SharedDispatcher, not_here},
+    },
+    events::taken::plain,
+    inboxes::Inboxes,
+    metrics::Metrics,
+    publish::Publisher,
+    resources::Resources,
+    retained::Retained,
+    sessions::claim_updates::ClaimTracker,
+    wills::untaken::UntakenWills,
+};
+use parking_lot::Mutex;
+use rollcall_contracts::{Admission, LeaseGate, NodeDelivery, PeerPublisher, PresenceStore, Unserved};
+use rollcall_inbox::Publish;
+use rollcall_routing::hash_of_client;
+use rollcall_types::{ClientId, Message, QoS};
+use std::{
+    collections::{BTreeSet, HashSet},
+    sync::Arc,
+};
+use tokio::sync::Notify;
+use tokio_util::task::TaskTracker;
+
+/// Stores, authorizes and publishes wills.
+pub struct Wills {
+    metrics: Arc<Metrics>,
+    store: Arc<dyn PresenceStore>,
+    lease: Arc<dyn LeaseGate>,
+    admission: Arc<dyn Admission>,
+    peers: Arc<dyn PeerPublisher>,
+    publish_tasks: TaskTracker,
+    inboxes: Arc<Inboxes>,
+    delivery: Arc<LocalDelivery>,
+    shared: Arc<SharedDispatcher>,
+    claims: Arc<ClaimTracker>,
+    retained: Arc<Retained>,
+    publisher: Arc<Publisher>,
+    /// Clients whose will this node is publishing after a takeover.
+    under_way: Mutex<HashSet<ClientId>>,
+    one_is_out: Notify,
+    untaken: UntakenWills,
+}
+
+impl Wills {
+    pub(crate) fn new(
+        resources: &Resources,
+        inboxes: &Arc<Inboxes>,
+        delivery: &Arc<LocalDelivery>,
+        shared: &Arc<SharedDispatcher>,
+        claims: &Arc<ClaimTracker>,
+        retained: &Arc<Retained>,
+        publisher: &Arc<Publisher>,
+    ) -> Arc<Self> {
+        Arc::new(Wills {
+            metrics: resources.metrics.clone(),
+            store: resources.store.clone(),
+            lease: resources.lease.clone(),
+            admission: resources.admission.clone(),
+            peers: resources.peers.clone(),
+            publish_tasks: resources.publish_tasks.clone(),
+            inboxes: inboxes.clone(),
+            delivery: delivery.clone(),
+            shared: shared.clone(),
+            claims: claims.clone(),
+            retained: retained.clone(),
+            publisher: publisher.clone(),
+            under_way: Mutex::default(),
+            one_is_out: Notify::default(),
+            untaken: UntakenWills::default(),
+        })
+    }
+
+    /// A will for plain subscribers.
+    #[must_use]
+    pub fn will_to_take(client_id: &ClientId, will: &Message) -> Publish {
+        // The id that `will_due` gives it: a session that moves into an inbox may get it both ways.
+        let id = if will.qos == QoS::ExactlyOnce { hash_of_client(client_id.as_str()).max(1) } else { 0 };
+        Publish { message: Arc::new(will.clone()), publisher: None, id, to: plain() }
+    }
+
+    /// A will is due: it goes to the plain subscribers of this node. `for_all`: this node is the one that keeps it, if it
+    /// is to be retained, and that finds members of shared subscriptions for it.
+    pub fn will_due(&self, client_id: &ClientId, message: &Arc<Message>, for_all: bool) {
+        let client_hash = hash_of_client(client_id.as_str());
+        // Every node delivers it by itself, and a client has one will at a time.
+        let id = client_hash.max(1);
+        if !for_all {
+            self.delivery.deliver(message, None, &NodeDelivery { id, ..NodeDelivery::plain() }, &mut Slow::default());
+            return;
+        }
+        if message.retain {
+            self.retained.retain_soon(message);
+        }
+        let spread = self.peers.spread(&message.topic, message.qos, client_hash).of_message(id);
+        let unserved = self.delivery.deliver(message, None, &spread.here, &mut Slow::default()).unserved;
+        for group in unserved {
+            self.shared.adopt(message, not_here(group, client_hash));
+        }
+        let peers = spread.peers.into_iter().filter(|(_, part)| !part.groups.is_empty());
+        if message.qos == QoS::AtMostOnce {
+            let shared = peers.map(|(node, part)| (node, NodeDelivery { plain: false, except: None, ..part }));
+            return self.peers.publish_to_peers(message.clone(), shared.collect());
+        }
+        let in_inboxes = spread.inboxes.into_iter().flat_map(|(_, recipients)| recipients.shared);
+        for group in peers.flat_map(|(_, part)| part.groups).chain(in_inboxes) {
+            self.shared.adopt(message, Unserved { group, tried: BTreeSet::new(), client_hash });
+        }
+    }
+}

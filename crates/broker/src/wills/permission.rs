@@ -1,0 +1,72 @@
+//! The right to publish a will is checked at CONNECT, and again by each node that delivers the will when it is due.
+
+use crate::{client_session::SessionIdentity, metrics::DropReason, permissions::Permissions, wills::Wills};
+use rollcall_cluster::{DecidedBy, OwnRules};
+use rollcall_contracts::{Account, Asked};
+use rollcall_presence::{set_will_owner, split_will_owner};
+use rollcall_types::{ClientId, Message, Will};
+use serde::{Deserialize, Serialize};
+use std::{net::IpAddr, sync::Arc};
+
+/// Stored with a will.
+#[derive(Serialize, Deserialize)]
+struct WillOwner<'a> {
+    /// Of the rules that allowed the will at CONNECT.
+    access_version: u64,
+    username: &'a str,
+    /// See [`SessionIdentity::to_bytes`].
+    identity: &'a [u8],
+}
+
+impl Wills {
+    /// The will of an authorized CONNECT, with what is needed to check it again.
+    pub(crate) fn will_to_store(
+        &self,
+        mut will: Will,
+        client_id: &ClientId,
+        account: &Account,
+        source: IpAddr,
+    ) -> Will {
+        if !self.store.stores_will_owners() {
+            return will;
+        }
+        let mut account = account.clone();
+        // A token's rules never change, so only their verdict on this will is stored.
+        if account.own_rules.is_some() {
+            let Message { topic, qos, retain, .. } = &will.message;
+            let request = Asked { qos: *qos, retain: *retain, ..Asked::publish(client_id.as_str(), topic, source) };
+            account.superuser |= self.admission.explain(&account, &request).by == DecidedBy::OwnRules.name();
+            account.own_rules = OwnRules::compile(&[]).ok().map(Arc::new);
+        }
+        let identity = SessionIdentity { account: Arc::new(account), source };
+        let owner = WillOwner {
+            access_version: self.admission.access_version(),
+            username: &identity.account.username,
+            identity: &identity.to_bytes(),
+        };
+        set_will_owner(&mut will, &postcard::to_extend(&owner, Vec::new()).unwrap_or_default());
+        will
+    }
+
+    /// The message of a due will, unless its user was deleted or may no longer publish it. A will that was stored without
+    /// an owner is always published.
+    #[must_use]
+    pub fn authorized_will(&self, client_id: &ClientId, will: &Will) -> Option<Message> {
+        let (message, owner) = split_will_owner(will);
+        let is_revoked = owner.and_then(|owner| {
+            let WillOwner { access_version, username, identity } = postcard::from_bytes(&owner).ok()?;
+            let SessionIdentity { account, source } = SessionIdentity::from_bytes(username, identity)?;
+            // A node that lags must not judge by rules older than those that allowed the will.
+            let is_current = self.admission.access_version() >= access_version;
+            let is_denied = is_current && !self.admission.may_publish(&account, client_id.as_str(), &message, source);
+            Some(is_denied || self.admission.is_deleted(&account))
+        });
+        (is_revoked != Some(true)).then_some(message)
+    }
+
+    /// Counts a will that [`Wills::authorized_will`] rejected. One node calls it for each will.
+    pub fn count_unauthorized_will(&self, client_id: &ClientId) {
+        tracing::debug!(%client_id, "a will is dropped because it is no longer authorized");
+        self.metrics.dropped(DropReason::NotAuthorized);
+    }
+}
