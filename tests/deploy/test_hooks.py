@@ -14,7 +14,7 @@ from pathlib import Path
 from rendering import RELEASE, Rendered, variables
 
 NAME = f"{RELEASE}-rollcall"
-REFUSED = "rollcall: 401: user name or password missing or wrong"
+REFUSED = "rollcall: 401: the user name or password is missing or wrong"
 UNREACHED = "rollcall: http://admin:8081/api/v1: io: Connection refused"
 # The n-th call of a verb gets the n-th answer, later ones the last.
 ROLLCALL = """#!/bin/sh
@@ -94,7 +94,7 @@ class Leaving(unittest.TestCase):
             self.assertLess(run.waited, 40, "an upgrade names its cause within a minute")
 
     def test_a_password_that_was_changed_is_told_at_once(self):
-        for code in ("401: user name or password missing or wrong", "403: the account may not"):
+        for code in ("401: the user name or password is missing or wrong", "403: the account may not"):
             run = shrink(nodes=[(1, f"rollcall: {code}")])
             self.assertEqual((run.code, run.told, run.waited), (1, [], 0), run.said)
             self.assertIn(f"the secret {NAME}", run.said)

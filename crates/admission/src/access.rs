@@ -1,14 +1,15 @@
-//! May an account do something: block rules, the binding of client ids, and policies, in this order.
+//! Authorization: checks block rules, client id binding and policies, in this order.
 
 use crate::{Admission, ClientIdBinding, accounts::cluster_role};
 use rollcall_cluster::{Action, CompiledPolicies, Request};
 use rollcall_contracts::{Account, AccountOrigin, Asked};
 
-/// What decides where a client is blocked.
+/// The decision source that is reported when a block rule denies a client.
 pub(crate) const BLOCK_RULE: &str = "block_rule";
 
 impl Admission {
-    /// Passes the verdict, its source and the rule's name to a callback, since the rules may be replaced afterwards.
+    /// Authorizes an action and passes the result, its source and the rule name to a callback. The name is only
+    /// borrowed, because the rules may be replaced afterwards.
     pub(crate) fn judged<R>(
         &self,
         account: &Account,
@@ -16,7 +17,8 @@ impl Admission {
         with_verdict: impl FnOnce(bool, &'static str, Option<&str>) -> R,
     ) -> R {
         if self.config.conformance {
-            // Policies do not apply there; that only the broker publishes under `$events/` and `$SYS/` is none.
+            // Conformance mode ignores policies, but still allows only the broker to publish under `$events/` and
+            // `$SYS/`.
             let allowed = asked.action != Action::Pub || !is_reserved(asked.resource);
             return with_verdict(allowed, "conformance_profile", None);
         }
@@ -57,7 +59,8 @@ impl Admission {
         request: Request<'p>,
         account: &Account,
     ) -> rollcall_cluster::Decision<'p> {
-        // Only there a role matters; it may have changed since the account connected.
+        // The role matters only for subscriptions to `$` topics. Look it up again, because it may have changed since
+        // the client connected.
         let role_matters = request.action == Action::Sub && request.resource.starts_with('$');
         let role = match (role_matters, account.origin) {
             (true, AccountOrigin::StoredUser) => self.users.user(&account.username).map(|user| user.role),
@@ -66,7 +69,7 @@ impl Admission {
         policies.decide(&Request { role: role.unwrap_or(request.role), ..request })
     }
 
-    /// Whether the client id is what it must be. Without one there is nothing to be bound.
+    /// Returns true if the client id satisfies the configured binding, or if the request has no client id.
     fn is_bound(&self, account: &Account, client_id: Option<&str>) -> bool {
         let Some(client_id) = client_id else { return true };
         match self.config.bind_client_id {
@@ -80,7 +83,7 @@ impl Admission {
     }
 }
 
-/// Topics of the broker itself.
+/// Returns true for topics that only the broker may publish to.
 fn is_reserved(topic: &str) -> bool {
     matches!(topic.split('/').next(), Some("$events" | "$SYS"))
 }

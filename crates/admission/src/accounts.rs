@@ -1,51 +1,51 @@
-//! Where users and policies come from.
+//! The interface through which admission reads users and policies.
 
 use rollcall_cluster::{ApiToken, CompiledBlocks, CompiledPolicies, Role, ScramKeys, User};
 use rollcall_types::ClusterTime;
 use std::sync::Arc;
 
-/// The users and policies of the cluster as this node knows them now. Asked from many threads at once; never blocks.
+/// This node's current view of the cluster's users and policies. Methods are called concurrently and must not block.
 pub trait UserSource: Send + Sync + 'static {
-    /// The user of that name.
     fn user(&self, username: &str) -> Option<User>;
 
-    /// When a user of that name was last deleted, if that is known.
+    /// Returns the time at which a user with this name was last deleted, if known.
     fn last_deletion(&self, username: &str) -> Option<ClusterTime>;
 
-    /// Grows with every change of users or policies, and not before the change can be read. Cheap: asked once for each
-    /// request.
+    /// Returns a counter that increases after each change to users or policies becomes readable. It is called for every
+    /// request, so it must be cheap.
     fn version(&self) -> u64;
 
-    /// The policies, compiled with the default effect. Cheap: asked once for each request.
+    /// Returns the compiled policies, including the default effect. It is called for every request, so it must be
+    /// cheap.
     fn policies(&self) -> Arc<CompiledPolicies>;
 
-    /// The block rules. Cheap: asked once for each connect.
+    /// Returns the block rules. It is called for every connect, so it must be cheap.
     fn blocks(&self) -> Arc<CompiledBlocks>;
 
-    /// The keys of that user for SCRAM-SHA-256, where it has some.
+    /// Returns the user's SCRAM-SHA-256 keys, if any are stored.
     fn scram_keys(&self, username: &str) -> Option<ScramKeys>;
 
-    /// What all nodes of the cluster know alike, and nobody outside who may not read its users: what the salts of users that
-    /// do not exist are made of. Asked only while the accounts are available.
+    /// Returns the cluster id, from which the SCRAM salts of nonexistent users are derived. It is the same on all nodes
+    /// and hidden from callers that may not list users. Called only while `is_available` is true.
     fn cluster_id(&self) -> String;
 
-    /// Whether the registered certificate of this fingerprint counts.
+    /// Returns true if the registered certificate with this fingerprint is currently accepted.
     fn certificate_counts(&self, fingerprint: &[u8]) -> bool;
 
-    /// The token of that id, expired or not.
+    /// Returns the API token with this id, even if it has expired.
     fn token(&self, id: &str) -> Option<ApiToken>;
 
-    /// Cluster time: what block rules and tokens expire by. Asked only where there are some.
+    /// Returns the cluster's current time, against which block rules and tokens expire.
     fn now(&self) -> ClusterTime;
 
-    /// False while the accounts cannot be known, because the node has not caught up. Then nobody is told that a
-    /// password is wrong.
+    /// Returns false while this node has not caught up with the user data. Authentication then fails as unavailable
+    /// instead of reporting a wrong password.
     fn is_available(&self) -> bool {
         true
     }
 }
 
-/// The role as the edges see it.
+/// Converts a stored role to the type that the MQTT and HTTP listeners use.
 pub(crate) fn contract_role(role: Role) -> rollcall_contracts::Role {
     match role {
         Role::Client => rollcall_contracts::Role::Client,
@@ -55,7 +55,7 @@ pub(crate) fn contract_role(role: Role) -> rollcall_contracts::Role {
     }
 }
 
-/// The role as policies see it.
+/// Converts a role to the type that policies use.
 pub(crate) fn cluster_role(role: rollcall_contracts::Role) -> Role {
     match role {
         rollcall_contracts::Role::Client => Role::Client,

@@ -1,17 +1,17 @@
-//! The authenticators in their order: the first that accepts or refuses decides, and one that cannot say ends the
-//! asking, so that a failure never lets in whom it might have kept out.
+//! The authenticator chain. The first authenticator that accepts or rejects a client decides. An unavailable
+//! authenticator stops the chain, so an outage never admits a client that it might have rejected.
 //!
-//! Stored users are a link like any other. An account that nobody knows is refused; who presents nothing at all may be
-//! let in as nobody, but only after all were asked.
+//! The stored users are one authenticator in the chain. Credentials that no authenticator recognizes are rejected. A
+//! client without credentials may be accepted as anonymous, but only after every authenticator has been tried.
 
 use crate::{Admission, metrics::LinkMetrics};
 use rollcall_contracts::{Account, AuthError, Authenticator, Presented, Verdict, name_tried};
 use std::sync::Arc;
 
-/// The name of the stored users among the authenticators.
+/// The metric label of the authenticator for stored users.
 const USERS: &str = "users";
 
-/// One link.
+/// One authenticator in the chain, with its metrics.
 pub struct Link {
     asked: Asked,
     metrics: LinkMetrics,
@@ -23,13 +23,13 @@ enum Asked {
 }
 
 impl Link {
-    /// The users that the cluster stores. The metrics recorder must be installed before.
+    /// Creates the entry for the users stored in the cluster. The metrics recorder must already be installed.
     #[must_use]
     pub fn users() -> Self {
         Link { asked: Asked::Users, metrics: LinkMetrics::of(USERS) }
     }
 
-    /// Another authenticator. The metrics recorder must be installed before.
+    /// Creates an entry for an external authenticator. The metrics recorder must already be installed.
     #[must_use]
     pub fn other(authenticator: Arc<dyn Authenticator>) -> Self {
         Link { metrics: LinkMetrics::of(authenticator.name()), asked: Asked::Other(authenticator) }
@@ -37,7 +37,7 @@ impl Link {
 }
 
 impl Admission {
-    /// With these authenticators of MQTT clients, asked in this order, instead of the stored users alone.
+    /// Sets the authenticator chain for MQTT clients. The default chain contains only the stored users.
     #[must_use]
     pub fn with_chain(mut self, chain: Vec<Link>) -> Self {
         self.chain = chain;
@@ -75,7 +75,7 @@ impl Admission {
                 let (username, password) =
                     (presented.username.unwrap_or_default(), presented.password.unwrap_or_default());
                 if username.is_empty() {
-                    // No user has that name: it is counted by its client id.
+                    // Without a user name, failures are counted by client id.
                     self.not_blocked(presented.source, presented.client_id)?;
                 }
                 let key = self.cache.credentials_key(username, password);

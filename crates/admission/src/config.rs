@@ -1,39 +1,38 @@
-//! What admission is started with.
+//! The admission configuration.
 
 use rollcall_contracts::Rated;
 
-/// Switches and limits. `Default` is closed: no anonymous access. What holds where no policy matches is part of the
+/// Admission settings and limits. The default denies anonymous access. The default policy effect is part of the
 /// compiled policies.
 #[derive(Clone, Debug)]
 pub struct AdmissionConfig {
-    /// Clients without credentials are let in, under an empty user name; policies still apply to them.
+    /// Accepts clients without credentials, under an empty user name. Policies still apply to them.
     pub anonymous: bool,
-    /// What outside test suites expect: any credentials or none are accepted, policies do not apply.
+    /// Accepts any or no credentials and ignores policies, as external conformance test suites expect.
     pub conformance: bool,
     /// This node's share of the instance's messages and queries per second; 0 = no limit.
     pub messages_per_second: u32,
-    /// How much above a rate one second may go, in percent of it.
+    /// The burst allowance, as a percentage of the per-second rate.
     pub burst_percent: u32,
     /// This node's share of the instance's MQTT connects per second; 0 = no limit.
     pub connects_per_second: u32,
-    /// The same of those with a will.
+    /// This node's share of connects with a will per second; 0 = no limit.
     pub will_connects_per_second: u32,
-    /// The same of SUBSCRIBE packets.
+    /// This node's share of SUBSCRIBE packets per second; 0 = no limit.
     pub subscribes_per_second: u32,
-    /// The same of UNSUBSCRIBE packets.
+    /// This node's share of UNSUBSCRIBE packets per second; 0 = no limit.
     pub unsubscribes_per_second: u32,
     /// Failed authentications per source address and minute; 0 = no limit.
     pub auth_failures_per_minute: u32,
-    /// Claims are refused while another account holds the client id.
+    /// Rejects a claim while a different user holds the client id.
     pub bind_account: bool,
-    /// What a client id must be.
     pub bind_client_id: ClientIdBinding,
 }
 
-/// What a client id must be, so that nobody connects under another's.
+/// The value that a client id must equal. This prevents a client from using another client's id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ClientIdBinding {
-    /// Anything.
+    /// Any client id is allowed.
     #[default]
     Free,
     /// The user name.

@@ -1,8 +1,9 @@
-//! Failed authentications: who guesses is slowed down before a password hash is computed for him.
+//! Rate-limits failed authentications, so that password guessing is blocked before a hash is computed.
 //!
-//! They count for each source address. Behind a load balancer or a gateway all clients have the same one, and one that guesses
-//! must not keep out the others: the more accounts have come in from an address, the more parts it has, each with a limit of its
-//! own, and a user name belongs to one of them.
+//! Failures are counted per source address. Behind a load balancer or gateway, all clients share one address, and one
+//! attacker must not lock out the others. Each address is therefore split into buckets with separate limits, and a user
+//! name hashes to one bucket. The number of buckets grows with the number of users that have authenticated from the
+//! address.
 
 use crate::rate::whole_seconds;
 use governor::{
@@ -21,34 +22,34 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Sources remembered; further ones are not counted until old ones are forgotten. What holds then is the bound on
-/// password hashes at once.
+/// The maximum number of tracked sources. Further sources are not limited until old ones expire; only the limit on
+/// concurrent password hashes applies to them.
 const SOURCES_MAX: usize = 65_536;
-/// Sources that are forgotten when their minute is over are looked for after so many failures.
+/// The number of failures between sweeps that remove expired sources.
 const FAILURES_BETWEEN_SWEEPS: u32 = 1024;
-/// Parts of a source from which two accounts came in: few share one with whoever guesses.
+/// The number of buckets for a source with two known users. It is large enough that few users share a bucket with an
+/// attacker.
 const PARTS_OF_TWO: u32 = 16;
-/// Most parts of a source.
+/// The maximum number of buckets per source address.
 const PARTS_MAX: u32 = 128;
 
-/// A part of a source.
+/// A source address and a bucket number.
 type Part = (IpAddr, u32);
 type Limiter = RateLimiter<Part, DefaultKeyedStateStore<Part>, DefaultClock, StateInformationMiddleware>;
 
-/// See the module.
 pub(crate) struct FailureLimit {
     limiter: Option<Limiter>,
     blocked: Mutex<HashMap<Part, Instant>>,
-    /// A bit for each account that came in from a source: two may share one.
+    /// For each source, a bitmap of the users that have authenticated from it. Two users may hash to the same bit.
     accounts: Mutex<HashMap<IpAddr, u128>>,
-    /// Of user names: nobody can choose one that shares its part with another.
+    /// Hashes user names with a random key, so that an attacker cannot choose a name in another user's bucket.
     names: RandomState,
     since_sweep: AtomicU32,
     clock: DefaultClock,
 }
 
 impl FailureLimit {
-    /// 0 = no limit.
+    /// Creates the limiter. A rate of 0 disables it.
     pub(crate) fn new(per_minute: u32) -> Self {
         let limiter = NonZeroU32::new(per_minute)
             .map(|n| RateLimiter::keyed(Quota::per_minute(n)).with_middleware::<StateInformationMiddleware>());
@@ -62,7 +63,7 @@ impl FailureLimit {
         }
     }
 
-    /// Seconds that whoever uses this name there must wait before the next try; `None` when it may come now.
+    /// Returns the seconds until this user name may be tried again from this source, or `None` if it is not blocked.
     pub(crate) fn wait_s(&self, source: IpAddr, username: &str) -> Option<u32> {
         self.limiter.as_ref()?;
         if self.blocked.lock().is_empty() {
@@ -74,7 +75,8 @@ impl FailureLimit {
         (until > now).then(|| whole_seconds(until - now))
     }
 
-    /// Counts one failure. When the minute is used up, [`FailureLimit::wait_s`] answers until there is room for one more.
+    /// Records a failure. Once the per-minute limit is reached, [`FailureLimit::wait_s`] reports a delay until one more
+    /// attempt is allowed.
     pub(crate) fn failed(&self, source: IpAddr, username: &str) {
         let Some(limiter) = &self.limiter else { return };
         self.sweep_sometimes(limiter);
@@ -90,7 +92,7 @@ impl FailureLimit {
         self.block(part, wait);
     }
 
-    /// An account came in from there.
+    /// Records that a user authenticated successfully from this source.
     pub(crate) fn succeeded(&self, source: IpAddr, username: &str) {
         if self.limiter.is_none() {
             return;
@@ -98,7 +100,7 @@ impl FailureLimit {
         let source = network(source);
         let mut accounts = self.accounts.lock();
         if accounts.len() >= SOURCES_MAX && !accounts.contains_key(&source) {
-            // Most addresses are those of one device each, and have one part with or without a place here.
+            // Drop the sources with a single user. They are the majority and get one bucket even without an entry.
             accounts.retain(|_, seen| seen.count_ones() > 1);
             if accounts.len() >= SOURCES_MAX {
                 return;
@@ -110,7 +112,7 @@ impl FailureLimit {
     fn part(&self, source: IpAddr, username: &str) -> Part {
         let source = network(source);
         let accounts = self.accounts.lock().get(&source).map_or(0, |seen| seen.count_ones());
-        // Doubled now and then, so that what was counted mostly stays where it is.
+        // The bucket count grows in a few power-of-two steps, so user names rarely move to another bucket.
         let parts = if accounts < 2 { 1 } else { PARTS_MAX.min(PARTS_OF_TWO << (accounts.ilog2() - 1)) };
         let part = self.names.hash_one(username) % u64::from(parts);
         (source, u32::try_from(part).unwrap_or(0))
@@ -134,7 +136,8 @@ impl FailureLimit {
     }
 }
 
-/// Who holds an IPv6 address holds its whole /64; an IPv4 address written as IPv6 is the IPv4 address.
+/// Maps an IPv6 address to its /64 prefix, because one host can use the whole prefix. Maps an IPv4-mapped address to
+/// IPv4.
 fn network(source: IpAddr) -> IpAddr {
     match source.to_canonical() {
         IpAddr::V4(address) => address.into(),

@@ -1,4 +1,4 @@
-//! [`Admission`] itself: who is it, may he, and is there room.
+//! [`Admission`] combines authentication, authorization and rate limiting.
 
 use crate::{
     access::BLOCK_RULE,
@@ -24,12 +24,12 @@ use rollcall_contracts::{
 use rollcall_types::ClusterTime;
 use std::sync::Arc;
 
-/// The name under which changes are recorded of whoever has proved the cluster's secret.
+/// The user name recorded for changes made by a caller that authenticated with the cluster secret.
 const SECRET_HOLDER: &str = "cluster-secret";
-/// Of whoever presents none.
+/// The name under which failures are counted when the request has no user name.
 const NO_NAME: &str = "";
 
-/// Credentials, permissions and quota of one node.
+/// Checks credentials, permissions and quotas on one node.
 pub struct Admission {
     pub(crate) config: AdmissionConfig,
     pub(crate) users: Arc<dyn UserSource>,
@@ -37,19 +37,19 @@ pub struct Admission {
     verification: Verification,
     failures: FailureLimit,
     messages: Rate,
-    /// The lease that the share of messages depends on, where it does.
+    /// If set, this node's share of the message rate is valid only while the lease is.
     lease: Option<Arc<dyn LeaseGate>>,
     /// In the order of [`Rated::ALL`].
     packets: [Rate; 4],
     pub(crate) metrics: AdmissionMetrics,
     pub(crate) chain: Vec<Link>,
     anonymous: Arc<Account>,
-    /// Of the cluster; who proves it on this machine is an admin.
+    /// A local caller that proves knowledge of this secret acts as an admin.
     cluster_secret: Option<String>,
 }
 
 impl Admission {
-    /// Admission by these users and policies. The metrics recorder must be installed before.
+    /// Creates the admission checks for the given users and policies. The metrics recorder must already be installed.
     #[must_use]
     pub fn new(config: AdmissionConfig, users: Arc<dyn UserSource>) -> Self {
         Admission {
@@ -69,63 +69,63 @@ impl Admission {
         }
     }
 
-    /// The same, where whoever proves this secret on this machine is an admin.
+    /// Grants admin access to local callers that prove knowledge of the cluster secret.
     #[must_use]
     pub fn with_cluster_secret(self, cluster_secret: Option<String>) -> Self {
         Admission { cluster_secret, ..self }
     }
 
-    /// Another share of the instance's messages and queries from now on. What the old one had saved up goes over, as far as it
-    /// fits, and so does what is owed.
+    /// Replaces this node's share of the rate of messages and queries. Unused tokens carry over up to the new burst
+    /// size, and debt carries over in full.
     pub fn set_message_share(&self, share: Share) {
         self.messages.set(share);
     }
 
-    /// The same, where a share of the messages counts only while this lease is valid: a process that stood still must not go on
-    /// with what was given to others meanwhile.
+    /// Makes the message share valid only while the lease is valid. This keeps a process that was paused from using a
+    /// share that has since been given to other nodes.
     #[must_use]
     pub fn with_lease(self, lease: Arc<dyn LeaseGate>) -> Self {
         Admission { lease: Some(lease), ..self }
     }
 
-    /// Messages and queries asked for so far while there was a limit, admitted or not.
+    /// Returns the number of messages and queries requested while a limit applied, including rejected ones.
     #[must_use]
     pub fn messages_asked(&self) -> u64 {
         self.messages.asked()
     }
 
-    /// Messages that were delivered beyond the share, since they had been acknowledged, and are not paid for yet. Nothing
-    /// new is admitted meanwhile.
+    /// Returns the outstanding debt: messages delivered beyond the share because they were already acknowledged. No new
+    /// message is admitted until the debt is repaid.
     #[must_use]
     pub fn messages_owed(&self) -> f64 {
         self.messages.owed()
     }
 
-    /// Packets of one kind asked for so far while there was a limit, admitted or not.
+    /// Returns the number of packets of one kind requested while a limit applied, including rejected ones.
     #[must_use]
     pub fn packets_asked(&self, packet: Rated) -> u64 {
         self.packets[packet as usize].asked()
     }
 
-    /// Another share of one of the instance's other rates from now on, in the same way.
+    /// Replaces this node's share of a packet rate. Unused tokens carry over up to the new burst size.
     pub fn set_packet_share(&self, packet: Rated, share: Share) {
         self.packets[packet as usize].set(share);
     }
 
-    /// Password hashes computed so far.
+    /// Returns the number of password hashes computed so far.
     #[must_use]
     pub fn password_hashes(&self) -> u64 {
         self.verification.hashes()
     }
 
-    /// Verified credentials remembered now.
+    /// Returns the number of entries in the credential cache.
     #[must_use]
     pub fn remembered_credentials(&self) -> usize {
         self.cache.len()
     }
 
-    /// The account of credentials verified before. When users or policies changed since, the user must still be there
-    /// with the very password hash that was verified; then the entry holds for the present version too.
+    /// Returns the user for cached credentials. If users or policies have changed since verification, the entry is
+    /// renewed only if the user still exists with the same password hash.
     fn remembered(&self, key: &CacheKey) -> Option<Arc<Account>> {
         let version = self.users.version();
         let entry = match self.cache.get(key, version) {
@@ -150,7 +150,7 @@ impl Admission {
         }
     }
 
-    /// Verifies user name and password, by the cache under `key` if possible.
+    /// Verifies a user name and password, using the cache entry under `key` if there is one.
     pub(crate) async fn verify(
         &self,
         key: CacheKey,
@@ -167,14 +167,14 @@ impl Admission {
             return Err(AuthError::Unavailable);
         }
         let turn = self.verification.turn().await.inspect_err(|_| self.metrics.auth_unavailable.increment(1))?;
-        // Meanwhile another attempt with the same credentials may have been verified, or the source been blocked: of a
-        // storm of one account only the first few are hashed.
+        // Check again, because another attempt may have verified the same credentials or the source may have been
+        // blocked during the wait. In a connect storm of one user, only the first few attempts compute a hash.
         if let Some(account) = self.remembered(&key) {
             return Ok(Verdict::Accepted(account));
         }
         self.not_blocked(source, username)?;
 
-        // Read before the user: a change in between leaves an entry that is already old.
+        // Read the version before the user, so that a concurrent change makes the new cache entry stale.
         let version = self.users.version();
         let created_after = self.users.last_deletion(username);
         let user = self.users.user(username);
@@ -191,7 +191,7 @@ impl Admission {
                 Ok(Verdict::Accepted(account))
             }
             (_, Some(_), _) => Ok(Verdict::Refused),
-            // A hash was computed all the same, so that nobody learns by the time which names there are.
+            // A dummy hash was verified, so the response time does not reveal which users exist.
             (_, None, _) => Ok(Verdict::NotMine),
         }
     }
@@ -212,7 +212,7 @@ impl Admission {
         AuthError::Rejected
     }
 
-    /// Nobody has guessed.
+    /// Records expired credentials. They are not a guess, so they do not count toward the failure limit.
     pub(crate) fn expired(&self) -> AuthError {
         self.metrics.auth_rejected.increment(1);
         AuthError::Expired
@@ -223,7 +223,7 @@ impl Admission {
         self.failures.succeeded(source, name);
     }
 
-    /// Nothing was presented: no guess was made, so it does not count as a failure.
+    /// Returns the anonymous user if anonymous access is allowed. A rejection does not count toward the failure limit.
     pub(crate) fn without_credentials(&self) -> Result<Arc<Account>, AuthError> {
         match self.config.anonymous || self.config.conformance {
             true => Ok(Arc::clone(&self.anonymous)),

@@ -1,20 +1,20 @@
-//! How much was spent within the last second, rounded up: what one large charge has to leave room for.
+//! A sliding-window counter of the quota used in the last second, rounded up. It decides whether a charge larger than
+//! the burst size fits.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
-/// Parts of a second that are counted apart.
+/// The number of time slots per second.
 const PARTS: u64 = 20;
 const PART: Duration = Duration::from_millis(1_000 / PARTS);
-/// One more, since a second begins and ends within a part.
+/// One extra slot is needed, because the window starts and ends in the middle of a slot.
 const KEPT: usize = PARTS as usize + 1;
 
-/// See the module.
 pub(crate) struct LastSecond {
     began: Instant,
-    /// The number of the part in the upper half, what was spent in it in the lower one.
+    /// Each value holds the slot number in the upper 32 bits and the units used in the lower 32 bits.
     parts: [AtomicU64; KEPT],
 }
 
@@ -40,10 +40,11 @@ impl LastSecond {
         parts.filter(|part| now - (part >> 32).min(now) < KEPT as u64).map(|part| part & u64::from(u32::MAX)).sum()
     }
 
-    /// Counted from far above 0, which stands for a part that never was.
+    /// Returns the current slot number. Numbering starts at `KEPT`, so that unused slots (number 0) are outside the
+    /// window.
     fn part(&self) -> u64 {
         let parts = self.began.elapsed().as_millis() / PART.as_millis();
-        // Six years.
+        // The slot number wraps around after more than six years.
         KEPT as u64 + u64::try_from(parts).unwrap_or_default() % u64::from(u32::MAX - KEPT as u32)
     }
 }

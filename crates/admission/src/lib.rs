@@ -1,9 +1,8 @@
-//! Admission: who is it (Basic and MQTT credentials), may he (policies), and is there room (rates).
+//! Admission control: authentication (HTTP Basic and MQTT credentials), authorization (policies) and rate limits.
 //!
-//! What belongs here: password hashes and the memory of verified ones, the proof of a password by SCRAM, the order of
-//! authenticators, limits on guessing, the rate limiters. What
-//! does not: how a policy is evaluated (`rollcall_cluster::policy`), where users are stored (a [`UserSource`] is handed
-//! in), how a refusal looks on the wire.
+//! This crate contains password hashing and the credential cache, SCRAM, the authenticator chain, the limit on failed
+//! authentications and the rate limiters. `rollcall_cluster::policy` evaluates policies, and a [`UserSource`] provides
+//! the users.
 //!
 //! Start reading at [`Admission`].
 

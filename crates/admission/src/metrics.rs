@@ -1,4 +1,4 @@
-//! Names and handles of admission's metrics. The recorder must be installed before admission is made.
+//! The admission metrics. The metrics recorder must be installed before they are created.
 
 use metrics::{Counter, counter, describe_counter};
 use rollcall_contracts::Rated;
@@ -12,7 +12,6 @@ pub(crate) const AUTHENTICATOR_RESULTS_TOTAL: &str = "rollcall_authenticator_res
 /// Password hashes computed.
 pub(crate) const PASSWORD_HASHES_TOTAL: &str = "rollcall_password_hashes_total";
 
-/// Handles.
 pub(crate) struct AdmissionMetrics {
     pub(crate) limited_messages: Counter,
     /// In the order of [`Rated::ALL`].
@@ -42,7 +41,7 @@ impl AdmissionMetrics {
     }
 }
 
-/// What one authenticator said.
+/// Counts the decisions of one authenticator.
 pub(crate) struct LinkMetrics {
     pub(crate) accepted: Counter,
     pub(crate) refused: Counter,

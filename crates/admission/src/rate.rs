@@ -1,5 +1,5 @@
-//! One rate of this node: messages and queries, or connects. A governor limiter behind a switch, since its rate is
-//! fixed and a share changes.
+//! A rate limiter for this node's share of an instance-wide rate. A `governor` limiter has a fixed rate, so it is
+//! replaced whenever the share changes.
 
 use crate::last_second::LastSecond;
 use arc_swap::ArcSwap;
@@ -16,29 +16,26 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The wait where the last second is to be over.
+/// The retry delay for a large charge that does not fit into the one-second window.
 const A_SECOND: Duration = Duration::from_secs(1);
 
 /// This node's share of an instance-wide rate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Share {
-    /// There is no limit.
     Unlimited,
-    /// So many units per second.
     PerSecond(NonZeroU32),
-    /// The node holds no valid share: nothing is admitted.
+    /// The node has no valid share, so it rejects all requests.
     NoGrant,
 }
 
 impl Share {
-    /// A share of a limit as it is configured: 0 = no limit.
+    /// Converts a configured limit to a share, where 0 means no limit.
     #[must_use]
     pub fn of_limit(per_second: u32) -> Share {
         NonZeroU32::new(per_second).map_or(Share::Unlimited, Share::PerSecond)
     }
 }
 
-/// See the module.
 pub(crate) struct Rate {
     burst_percent: u32,
     state: ArcSwap<State>,
@@ -62,8 +59,8 @@ struct Bucket {
     limiter: Limiter,
     per_second: NonZeroU32,
     burst: NonZeroU32,
-    /// Until when the rate pays for what went beyond it, in nanoseconds since [`Rate`] began; until then nothing is
-    /// admitted. 0: nothing is owed.
+    /// The time at which the debt is repaid, in nanoseconds since the [`Rate`] was created, or 0 if there is no debt.
+    /// Nothing is admitted before that time.
     owed_until: AtomicU64,
 }
 
@@ -80,8 +77,8 @@ impl Rate {
         }
     }
 
-    /// Another share from now on. What the old one had saved up goes over, as far as it fits, and what is owed: a change
-    /// neither adds a burst nor takes one away.
+    /// Replaces the share. Unused tokens (up to the new burst size) and debt carry over, so a change neither grants nor
+    /// removes a burst.
     pub(crate) fn set(&self, share: Share) {
         let state = State::new(share, self.burst_percent);
         if let State::Limited(bucket) = &state {
@@ -90,9 +87,9 @@ impl Rate {
                 State::Limited(old) => (old.saved(), old.owed(now), old.per_second.get()),
                 State::Open | State::Closed => (0, 0.0, 0),
             };
-            // What this node may spend more, another may have spent in this very second.
+            // Count an increase as already used, because another node may have used it within the current second.
             self.spent.add(bucket.per_second.get().saturating_sub(rate));
-            // A limiter that is new holds its whole burst.
+            // A new limiter starts with a full burst, so remove the tokens that were not carried over.
             bucket.spend(bucket.burst.get().saturating_sub(saved));
             if owed > 0.0 {
                 bucket.owe(owed, now);
@@ -101,7 +98,8 @@ impl Rate {
         self.state.store(state.into());
     }
 
-    /// Takes `n` units, at once or, where there is no room, from what comes next. Without a share nothing is counted.
+    /// Charges `n` units unconditionally and records them as debt if there are not enough tokens. Does nothing without
+    /// a limited share.
     pub(crate) fn owe(&self, n: u32) {
         let state = self.state.load();
         let (State::Limited(bucket), Some(n)) = (&**state, NonZeroU32::new(n)) else { return };
@@ -113,7 +111,7 @@ impl Rate {
         }
     }
 
-    /// Units that went beyond the rate and are not paid for yet.
+    /// Returns the units charged beyond the rate that are not repaid yet.
     pub(crate) fn owed(&self) -> f64 {
         match &**self.state.load() {
             State::Limited(bucket) => bucket.owed(self.now()),
@@ -121,7 +119,7 @@ impl Rate {
         }
     }
 
-    /// The most units that one charge may have here: what a second may admit.
+    /// Returns the largest charge that can be admitted: the per-second rate plus the burst.
     pub(crate) fn at_once_max(&self) -> u32 {
         match &**self.state.load() {
             State::Limited(bucket) => bucket.at_once_max(),
@@ -130,22 +128,22 @@ impl Rate {
         }
     }
 
-    /// Nanoseconds since the beginning.
+    /// Returns the nanoseconds since this limiter was created.
     fn now(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Units asked for while there was a limit, admitted or not.
+    /// Returns the units requested while a limit applied, including rejected ones.
     pub(crate) fn asked(&self) -> u64 {
         self.asked.load(Ordering::Relaxed)
     }
 
-    /// Whether there is a limit, and a share of it.
+    /// Returns true if a limit applies and this node has a share of it.
     pub(crate) fn is_limited(&self) -> bool {
         matches!(&**self.state.load(), State::Limited(_))
     }
 
-    /// Takes `n` units or none. Never waits.
+    /// Charges all `n` units or none. Never waits.
     pub(crate) fn charge(&self, n: u32) -> Result<(), QueryRefusal> {
         let Some(n) = NonZeroU32::new(n) else { return Ok(()) };
         let state = self.state.load();
@@ -168,8 +166,9 @@ impl Rate {
         if n <= bucket.burst {
             bucket.take(n, &self.clock)?;
         } else {
-            // No burst can ever hold it. It is admitted where it and all that went before it fit into one second, and is
-            // paid for afterwards: what comes behind it fits, too. Two at once are not, since each takes the whole burst.
+            // The charge exceeds the burst size. Admit it only if it fits into one second together with recent usage,
+            // and record the excess as debt to delay later charges. Two such charges cannot pass at once, because each
+            // takes the whole burst.
             if self.spent.spent() + u64::from(n.get()) > u64::from(bucket.at_once_max()) {
                 return Err(A_SECOND);
             }
@@ -200,12 +199,12 @@ impl State {
 }
 
 impl Bucket {
-    /// The rate and the burst above it.
+    /// Returns the per-second rate plus the burst.
     fn at_once_max(&self) -> u32 {
         self.per_second.get().saturating_add(self.burst.get())
     }
 
-    /// Has the rate of the time to come pay for so many units, behind whatever is owed already.
+    /// Adds `units` to the debt, which is repaid over time at the configured rate.
     fn owe(&self, units: f64, now: u64) {
         let time = (units / f64::from(self.per_second.get()) * 1e9) as u64;
         let longer = |until: u64| Some(until.max(now).saturating_add(time));
@@ -217,18 +216,19 @@ impl Bucket {
         time as f64 / 1e9 * f64::from(self.per_second.get())
     }
 
-    /// Whether something was owed lately.
+    /// Returns true if a debt was recorded and `settle` has not cleared it yet.
     fn owes(&self) -> bool {
         self.owed_until.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether all is paid for; the wait until it is. The time that paid for it has saved up nothing.
+    /// Clears a repaid debt, or returns the time until it is repaid. Tokens that accrued during repayment are
+    /// discarded.
     fn settle(&self, now: u64) -> Result<(), Duration> {
         let until = self.owed_until.load(Ordering::Relaxed);
         if until > now {
             return Err(Duration::from_nanos(until - now));
         }
-        // One of those who come first sees to it.
+        // Only the thread that wins the exchange discards the tokens.
         if until > 0 && self.owed_until.compare_exchange(until, 0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             let since = (now - until) as f64 / 1e9 * f64::from(self.per_second.get());
             self.spend(self.saved().saturating_sub(since as u32));
@@ -236,14 +236,14 @@ impl Bucket {
         Ok(())
     }
 
-    /// Units that nobody gets.
+    /// Removes tokens without admitting anything.
     fn spend(&self, units: u32) {
         if let Some(units) = NonZeroU32::new(units) {
             let _taken = self.limiter.check_n(units);
         }
     }
 
-    /// Units that could be taken at once, less the one that asking costs.
+    /// Returns the number of available tokens. The check itself consumes one token, which is not included.
     fn saved(&self) -> u32 {
         self.limiter.check().map_or(0, |left| left.remaining_burst_capacity())
     }
@@ -251,25 +251,25 @@ impl Bucket {
     fn take(&self, n: NonZeroU32, clock: &MonotonicClock) -> Result<(), Duration> {
         let outcome = match n.get() {
             1 => self.limiter.check().map(drop),
-            // `n` is at most the burst, so there is room for it in principle.
+            // `n` is at most the burst size, so `check_n` cannot report insufficient capacity.
             _ => self.limiter.check_n(n).map_or(Ok(()), |outcome| outcome.map(drop)),
         };
         outcome.map_err(|not_until| not_until.wait_time_from(clock.now()))
     }
 }
 
-/// How many units may come at once: what one second may go above the rate.
+/// Returns the burst size: the given percentage of the rate, and at least 1.
 fn burst_of(per_second: NonZeroU32, burst_percent: u32) -> NonZeroU32 {
     let burst = u64::from(per_second.get()) * u64::from(burst_percent) / 100;
     NonZeroU32::new(u32::try_from(burst).unwrap_or(u32::MAX)).unwrap_or(NonZeroU32::MIN)
 }
 
-/// Rounded up, at least 1.
+/// Rounds up to whole milliseconds, with a minimum of 1.
 fn whole_milliseconds(wait: Duration) -> u64 {
     u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).max(1)
 }
 
-/// Rounded up, at least 1.
+/// Rounds up to whole seconds, with a minimum of 1.
 pub(crate) fn whole_seconds(wait: Duration) -> u32 {
     let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
     u32::try_from(seconds).unwrap_or(u32::MAX).max(1)

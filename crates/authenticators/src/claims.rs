@@ -1,5 +1,5 @@
-//! What a verified token says: whether it holds for this client now, for which account, and under which rules. Pure: the
-//! time comes in.
+//! Validates the claims of a JWT whose signature is verified, and derives the user and its ACL rules. The caller
+//! supplies the current time.
 
 use crate::{SetupError, Template};
 use rollcall_cluster::{AclClaim, OwnRules};
@@ -7,28 +7,24 @@ use rollcall_contracts::{Account, Presented, Role};
 use serde_json::{Map, Value};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Most entries of an ACL claim.
 const ACL_ENTRIES_MAX: usize = 64;
 
-/// How far ahead the clock of an issuer may be that says nothing but when it issued a token, in seconds.
+/// The minimum tolerance for an `iat` claim in the future, in seconds.
 const ISSUED_AHEAD_S: u64 = 60;
 
-/// Why a token does not hold that once did.
-pub(crate) const EXPIRED: &str = "it has expired";
+/// The rejection reason for an expired token.
+pub(crate) const EXPIRED: &str = "the token has expired";
 
-/// Which field of CONNECT holds the token.
+/// The CONNECT field that contains the token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TokenField {
-    /// The password.
     Password,
-    /// The user name.
     Username,
 }
 
-/// What tokens must say, and what they may.
+/// The rules for validating and interpreting JWT claims.
 #[derive(Clone, Debug)]
 pub struct ClaimRules {
-    /// Where the token is.
     pub(crate) field: TokenField,
     required: Vec<(String, Template)>,
     username_claim: String,
@@ -37,12 +33,15 @@ pub struct ClaimRules {
 }
 
 impl ClaimRules {
-    /// Tokens in this field. `required` names claims with the value each must have; `username_claim` the claim that is the
-    /// account's name, empty where CONNECT's user name is taken as it is; `acl_claim` the one with rules, empty for
-    /// none; `leeway_s` how far clocks may differ.
+    /// Creates the rules.
+    ///
+    /// * `required` maps claim names to the values they must have.
+    /// * `username_claim` names the claim with the user name. If it is empty, the user name from CONNECT is trusted.
+    /// * `acl_claim` names the claim with ACL rules, or is empty.
+    /// * `leeway_s` is the allowed clock skew.
     ///
     /// # Errors
-    /// When a value has something unknown in it, or tokens cannot say whose they are.
+    /// Fails if a value has an invalid placeholder, or if the rules cannot determine the user name.
     pub fn new(
         field: TokenField,
         required: &BTreeMap<String, String>,
@@ -58,17 +57,17 @@ impl ClaimRules {
         let required = required.collect::<Result<Vec<_>, SetupError>>()?;
         if field == TokenField::Username && username_claim.is_empty() {
             return Err(SetupError::new(
-                "where the token is the user name, it has to say the account's: set username_claim, such as \"sub\"",
+                "a token sent as the user name must identify the user: set username_claim, for example to \"sub\"",
             ));
         }
         if field == TokenField::Username && required.iter().any(|(_, value)| value.says_username()) {
-            return Err(SetupError::new("where the token is the user name, no claim can be ${Username}"));
+            return Err(SetupError::new("claims cannot use ${Username} when the token is sent as the user name"));
         }
         let (username_claim, acl_claim) = (username_claim.to_owned(), acl_claim.to_owned());
         Ok(ClaimRules { field, required, username_claim, acl_claim, leeway_s })
     }
 
-    /// The account of a token with a right signature, or why there is none.
+    /// Validates the claims and returns the user, or the reason for rejection. The signature must already be verified.
     pub(crate) fn account(
         &self,
         claims: &Map<String, Value>,
@@ -80,19 +79,20 @@ impl ClaimRules {
             return Err(EXPIRED);
         }
         if time(claims, "nbf")?.is_some_and(|at| now_s.saturating_add(self.leeway_s) < at) {
-            return Err("it does not hold yet");
+            return Err("the token is not valid yet");
         }
         if time(claims, "iat")?.is_some_and(|at| now_s.saturating_add(self.leeway_s.max(ISSUED_AHEAD_S)) < at) {
-            return Err("it was issued in the future");
+            return Err("the token was issued in the future");
         }
-        // Whoever does not say who it is cannot be meant (RFC 7519, 4.1.3).
+        // A token with an audience must be rejected unless the recipient identifies itself with it (RFC 7519, 4.1.3).
         if claims.contains_key("aud") && !self.required.iter().any(|(name, _)| name == "aud") {
-            return Err("it is for somebody: name whom this cluster is by `aud=…` in claims");
+            return Err("the token has an `aud` claim but no audience is configured: add `aud=…` to claims");
         }
         for (name, value) in &self.required {
-            let wanted = value.filled_in(presented).ok_or("a claim is to be what the client did not present")?;
+            let wanted =
+                value.filled_in(presented).ok_or("a required claim refers to a value that the client did not send")?;
             if !claims.get(name).is_some_and(|claim| says(claim, &wanted)) {
-                return Err("a claim is not what it must be");
+                return Err("a required claim is missing or has the wrong value");
             }
         }
         let name = self.name(claims, presented)?;
@@ -101,7 +101,8 @@ impl ClaimRules {
         Ok(Account { own_rules, expires_at_ms, ..Account::new(name, Role::Client) })
     }
 
-    /// Whose it is. A user name that a client merely says is none, or it could act for any account.
+    /// Returns the user name. The name from CONNECT is used only if a required claim confirms it or `username_claim` is
+    /// empty. Otherwise a client could impersonate any user.
     fn name(&self, claims: &Map<String, Value>, presented: &Presented<'_>) -> Result<String, &'static str> {
         let claimed = claims.get(&self.username_claim).and_then(Value::as_str).filter(|name| !name.is_empty());
         let is_proved =
@@ -111,37 +112,36 @@ impl ClaimRules {
             None if self.field == TokenField::Password && is_proved() => {
                 Ok(presented.username.unwrap_or_default().to_owned())
             }
-            None => {
-                Err("it does not say whose it is: it needs the claim of username_claim, or one that is ${Username}")
-            }
+            None => Err("the token does not identify a user: it needs the claim named by username_claim, or a \
+                 required claim with ${Username}"),
         }
     }
 
     fn own_rules(&self, claims: &Map<String, Value>) -> Result<Option<Arc<OwnRules>>, &'static str> {
         let Some(acl) = claims.get(&self.acl_claim).filter(|acl| !acl.is_null()) else { return Ok(None) };
         if acl.as_array().is_some_and(|entries| entries.len() > ACL_ENTRIES_MAX) {
-            return Err("its acl has too many entries");
+            return Err("the token's ACL has too many entries");
         }
         let entries: Vec<AclClaim> =
-            serde_json::from_value(acl.clone()).map_err(|_| "its acl is none that is known")?;
-        let rules = OwnRules::of_claims(&entries).map_err(|_| "its acl cannot be used")?;
+            serde_json::from_value(acl.clone()).map_err(|_| "the token's ACL has an unknown format")?;
+        let rules = OwnRules::of_claims(&entries).map_err(|_| "the token's ACL contains an invalid rule")?;
         Ok(Some(Arc::new(rules)))
     }
 }
 
-/// A NumericDate (RFC 7519, 2), in whole seconds; one that is no number makes the token unusable.
+/// Reads a NumericDate claim (RFC 7519, 2) in whole seconds. A value that is not a number makes the token invalid.
 fn time(claims: &Map<String, Value>, name: &str) -> Result<Option<u64>, &'static str> {
     match claims.get(name) {
         None => Ok(None),
         Some(Value::Number(number)) => {
             let whole = number.as_u64().or_else(|| number.as_f64().filter(|at| *at >= 0.0).map(|at| at as u64));
-            whole.map(Some).ok_or("one of its times is before 1970")
+            whole.map(Some).ok_or("a time claim of the token is before 1970")
         }
-        Some(_) => Err("one of its times is no number"),
+        Some(_) => Err("a time claim of the token is not a number"),
     }
 }
 
-/// A claim says a text when it is it, or a list that holds it (as `aud` may be).
+/// Returns true if the claim equals the expected value or is an array that contains it, as `aud` may be.
 fn says(claim: &Value, wanted: &str) -> bool {
     match claim {
         Value::String(text) => text == wanted,

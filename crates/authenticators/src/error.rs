@@ -1,6 +1,6 @@
-//! Why an authenticator cannot be set up.
+//! The error type for authenticator setup.
 
-/// What is wrong, and what to set instead.
+/// An invalid authenticator setting. The message describes the problem and how to fix it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct SetupError(pub(crate) String);

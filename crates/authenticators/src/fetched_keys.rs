@@ -1,5 +1,5 @@
-//! A key set that is fetched by URL, again and again. The last good one stays in force when a fetch fails; before the
-//! first nobody can be verified, and clients are asked to retry.
+//! A JSON Web Key Set (JWKS) that is fetched periodically from a URL. If a fetch fails, the last valid set stays in
+//! use. Until the first fetch succeeds, no token can be verified and clients are told to retry.
 
 use crate::{
     OutboundTls, SetupError, VerifyingKeys,
@@ -15,49 +15,45 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// The longest key set, in bytes.
+/// The maximum size of a key set.
 const SET_BYTES_MAX: usize = 256 * 1024;
-/// Longest time for one fetch.
 const FETCH_WITHIN: Within = Within { connect: Duration::from_secs(3), whole: Duration::from_secs(5) };
-/// Longest wait of a client for a fetch that its token asked for.
+/// How long a client waits for a refresh that its token triggered.
 const WAIT_MAX: Duration = Duration::from_secs(6);
 /// Fetches of key sets, by result (`ok`, `failed`).
 const FETCHES_TOTAL: &str = "rollcall_jwks_fetches_total";
 
-/// What is fetched, and when.
+/// The settings for fetching a JSON Web Key Set.
 #[derive(Clone)]
 pub struct KeyFetch {
-    /// From where.
     pub url: String,
-    /// How often.
     pub every: Duration,
-    /// The least time between two fetches: a failed one is tried again after it, and tokens of unknown keys have a set
-    /// fetched no more often.
+    /// The minimum time between fetches. It is the retry delay after a failure, and it limits the refreshes that tokens
+    /// with unknown keys trigger.
     pub at_least_apart: Duration,
-    /// Whom the server is taken for.
     pub tls: OutboundTls,
 }
 
 impl fmt::Debug for KeyFetch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The URL may hold a secret.
-        f.debug_struct("KeyFetch").field("every", &self.every).finish_non_exhaustive()
+        f.debug_struct("JwksSettings").field("refresh_interval", &self.every).finish_non_exhaustive()
     }
 }
 
-/// See the module.
+/// A key set that is refreshed in the background.
 pub struct FetchedKeys {
     url: Url,
     every: Duration,
     at_least_apart: Duration,
     client: Client,
     current: ArcSwapOption<VerifyingKeys>,
-    /// When they were fetched.
+    /// The time of the last successful fetch.
     fetched_at: ArcSwapOption<Instant>,
-    /// What the last fetch met with, and when.
+    /// The error and time of the last fetch, if it failed.
     fault: ArcSwapOption<(String, Instant)>,
     wanted: Notify,
-    /// Number and time of the last fetch that ended.
+    /// The number of completed fetches and the time of the last one.
     ended: watch::Sender<(u64, Option<Instant>)>,
     succeeded: Counter,
     failed: Counter,
@@ -70,10 +66,10 @@ impl fmt::Debug for FetchedKeys {
 }
 
 impl FetchedKeys {
-    /// Nothing is fetched before [`FetchedKeys::keep`] runs. The metrics recorder must be installed before.
+    /// Creates an empty key set, which [`FetchedKeys::keep`] fills. The metrics recorder must already be installed.
     ///
     /// # Errors
-    /// When the URL or the authorities are unusable.
+    /// Fails if the URL or the CA certificates are invalid.
     pub fn new(fetch: &KeyFetch) -> Result<Self, SetupError> {
         describe_counter!(FETCHES_TOTAL, "fetches of key sets, by result");
         Ok(FetchedKeys {
@@ -91,7 +87,7 @@ impl FetchedKeys {
         })
     }
 
-    /// Fetches for as long as it is polled. One caller.
+    /// Fetches the key set periodically and never returns. Only one task may call it.
     pub async fn keep(&self) {
         loop {
             let good = self.fetch().await;
@@ -107,12 +103,11 @@ impl FetchedKeys {
         }
     }
 
-    /// The keys in force.
+    /// Returns the last valid key set, if any.
     pub(crate) fn current(&self) -> Option<Arc<VerifyingKeys>> {
         self.current.load_full()
     }
 
-    /// How the fetches fare.
     pub(crate) fn health(&self) -> AuthenticatorHealth {
         let fault = self.fault.load();
         AuthenticatorHealth {
@@ -122,7 +117,8 @@ impl FetchedKeys {
         }
     }
 
-    /// Has the set fetched before its time, and waits for the outcome; at once where the last fetch is just over.
+    /// Requests an early refresh and waits for it. Returns immediately if the last fetch ended less than the minimum
+    /// interval ago.
     pub(crate) async fn fetched_anew(&self) {
         let mut ended = self.ended.subscribe();
         let last = ended.borrow_and_update().1;
@@ -133,7 +129,7 @@ impl FetchedKeys {
         let _outcome = timeout(WAIT_MAX, ended.changed()).await;
     }
 
-    /// True when there is a good set.
+    /// Fetches the key set once and returns true on success.
     async fn fetch(&self) -> bool {
         match self.fetch_set().await {
             Ok(keys) => {
@@ -147,7 +143,7 @@ impl FetchedKeys {
                 self.failed.increment(1);
                 let has_keys = self.current.load().is_some();
                 self.fault.store(Some(Arc::new((error.to_string(), Instant::now()))));
-                tracing::warn!(%error, has_keys, "a key set was not fetched; the last good one stays in force");
+                tracing::warn!(%error, has_keys, "cannot fetch the key set; the last valid one stays in use");
                 false
             }
         }
@@ -160,8 +156,8 @@ impl FetchedKeys {
             return Err(SetupError::new(format!("the server answered {}", response.status().as_u16())));
         }
         let body = outbound::body(response, SET_BYTES_MAX).await;
-        let body =
-            body.ok_or_else(|| SetupError::new(format!("the set breaks off, or is over {SET_BYTES_MAX} bytes")))?;
+        let body = body
+            .ok_or_else(|| SetupError::new(format!("the key set is truncated or larger than {SET_BYTES_MAX} bytes")))?;
         VerifyingKeys::set(&body)
     }
 }

@@ -1,10 +1,9 @@
-//! An HTTP service that is asked about each client: a request made of templates, and an answer of `allow`, `deny` or
-//! `ignore`.
+//! Authenticates clients through an external HTTP service. Requests are built from templates.
 //!
-//! What is asked and what counts as an answer: 200 with a JSON object whose `result` is one of these words, or 204, which
-//! allows; any other status of an answer but those of a broken server says that the client is not this service's. A
-//! service that breaks, is silent, unreachable, overloaded or talks nonsense cannot say; whether clients are then refused
-//! or the next authenticator is asked is for the configuration to choose.
+//! Status 200 must carry a JSON object whose `result` is `allow`, `deny` or `ignore`. Status 204 means `allow`, and any
+//! other status except 5xx means `ignore`. The service counts as unavailable if it returns 5xx or an invalid response,
+//! times out, is unreachable or is overloaded. The configuration decides whether the client is then rejected or the
+//! next authenticator is tried.
 
 use crate::{
     OutboundTls, SetupError, Template,
@@ -26,70 +25,62 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// The longest answer, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// Most clients that wait for a request to end before theirs is made.
+/// The maximum number of clients that wait for a free request slot.
 const WAITING_MAX: usize = 4096;
-/// What the name of a header begins with that a user property became: no client may set others.
+/// The prefix of headers created from MQTT user properties. It keeps clients from setting any other header.
 const PROPERTY_HEADER: &str = "mqtt-user-property-";
-/// Most user properties that become headers; a client with more is refused.
+/// The maximum number of user properties sent as headers. A client with more is rejected.
 const PROPERTIES_MAX: usize = 32;
-/// Most bytes of their names and values together.
+/// The maximum total size of the user property names and values.
 const PROPERTIES_BYTES_MAX: usize = 8 * 1024;
-/// Seconds of requests, waiting for a turn included.
+/// The request duration, including the wait for a free request slot.
 const REQUEST_SECONDS: &str = "rollcall_http_authenticator_seconds";
 
-/// How a request is made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HttpMethod {
-    /// GET: the fields of the body go into the query.
+    /// Sends the body fields as query parameters.
     Get,
-    /// POST.
     Post,
 }
 
-/// How a body is written.
+/// The encoding of the request body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BodyFormat {
-    /// A JSON object of texts.
+    /// A JSON object with string values.
     Json,
     /// `application/x-www-form-urlencoded`.
     Form,
 }
 
-/// What holds while the service cannot say.
+/// The behaviour while the HTTP service is unavailable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WhenDown {
-    /// Clients are asked to retry.
+    /// Rejects clients with a retryable error.
     Refuse,
-    /// The next authenticator is asked.
+    /// Continues with the next authenticator.
     Ignore,
 }
 
-/// What is asked, and within which bounds.
+/// The request templates and limits of the HTTP authenticator.
 #[derive(Clone)]
 pub struct HttpSettings {
-    /// How.
     pub method: HttpMethod,
-    /// Where; placeholders may stand behind the host.
+    /// The URL template. Placeholders are allowed only after the host.
     pub url: String,
-    /// Headers, by name.
+    /// The header names and value templates.
     pub headers: Vec<(String, String)>,
-    /// Fields of the body, by name; a field that a client has nothing for is left out.
+    /// The body field names and value templates. A field is omitted if the client did not send a value that it needs.
     pub body: Vec<(String, String)>,
-    /// How the body is written.
     pub format: BodyFormat,
-    /// Whether user properties of CONNECT become headers.
+    /// Sends the user properties of CONNECT as headers.
     pub user_properties: bool,
-    /// Longest time to connect.
     pub connect_within: Duration,
-    /// Longest time from there to the end of the answer.
+    /// The time allowed for the response, in addition to the connect timeout.
     pub answer_within: Duration,
-    /// Most requests under way.
+    /// The maximum number of requests in flight.
     pub requests_max: usize,
-    /// What holds while the service cannot say.
     pub when_down: WhenDown,
-    /// Whom the server is taken for.
     pub tls: OutboundTls,
 }
 
@@ -100,7 +91,7 @@ impl fmt::Debug for HttpSettings {
     }
 }
 
-/// See the module.
+/// Authenticates clients by calling an external HTTP service.
 pub struct HttpAuthenticator {
     method: HttpMethod,
     url: Template,
@@ -116,11 +107,11 @@ pub struct HttpAuthenticator {
     turns: Semaphore,
     waiting: Semaphore,
     seconds: Histogram,
-    /// What the last request met with, and when.
+    /// The error and time of the last request, if it failed.
     fault: ArcSwapOption<(Fault, Instant)>,
 }
 
-/// What the service answers.
+/// The JSON body of a 200 response.
 #[derive(Deserialize)]
 struct Answer {
     result: Answered,
@@ -136,7 +127,7 @@ enum Answered {
     Ignore,
 }
 
-/// Why the service cannot say.
+/// The reason why the service is unavailable.
 type Fault = &'static str;
 
 impl fmt::Debug for HttpAuthenticator {
@@ -146,10 +137,7 @@ impl fmt::Debug for HttpAuthenticator {
 }
 
 impl HttpAuthenticator {
-    /// The metrics recorder must be installed before.
-    ///
-    /// # Errors
-    /// When something in the settings cannot be used.
+    /// Validates the settings and creates the authenticator. The metrics recorder must already be installed.
     pub fn new(settings: &HttpSettings) -> Result<Self, SetupError> {
         describe_histogram!(REQUEST_SECONDS, "duration of requests to the HTTP authenticator, including queueing");
         let template =
@@ -158,7 +146,7 @@ impl HttpAuthenticator {
         let origin = origin(&url)?;
         let headers = settings.headers.iter().map(|(name, value)| {
             let known = HeaderName::try_from(name)
-                .map_err(|_| SetupError::new(format!("headers has {name:?}, which is no name of a header")))?;
+                .map_err(|_| SetupError::new(format!("headers contains {name:?}, which is not a valid header name")))?;
             Ok((known, template(format!("headers {name}"), value)?))
         });
         let headers = headers.collect::<Result<_, SetupError>>()?;
@@ -185,19 +173,19 @@ impl HttpAuthenticator {
     }
 
     async fn turn(&self) -> Result<SemaphorePermit<'_>, Fault> {
-        let _waiting = self.waiting.try_acquire().map_err(|_| "too many clients wait for it")?;
+        let _waiting = self.waiting.try_acquire().map_err(|_| "too many clients are waiting for the service")?;
         let turn = timeout(self.within, self.turns.acquire()).await;
-        turn.map_err(|_| "too many requests are under way")?.map_err(|_| "it is closed")
+        turn.map_err(|_| "too many requests are in flight")?.map_err(|_| "the request queue is closed")
     }
 
     async fn ask(&self, presented: &Presented<'_>) -> Result<Verdict, Fault> {
-        // What cannot be written into a request is no client that it would allow.
+        // Reject a client whose values cannot be encoded in a request.
         let Some(request) = self.request(presented) else { return Ok(Verdict::Refused) };
         let _turn = self.turn().await?;
         let response = self.client.execute(request).await.map_err(|error| match error {
-            error if error.is_timeout() => "it is silent",
-            error if error.is_connect() => "it cannot be reached",
-            _ => "the connection broke off",
+            error if error.is_timeout() => "the request timed out",
+            error if error.is_connect() => "cannot connect to the service",
+            _ => "the connection was interrupted",
         })?;
         answered(response, presented).await
     }
@@ -237,7 +225,7 @@ impl HttpAuthenticator {
         let mut request = request.build().ok()?;
         for (name, value) in &self.headers {
             if let Some(value) = value.filled_in(presented) {
-                // A line end in it would begin another header.
+                // Reject values with line breaks, which would allow header injection.
                 let mut value = HeaderValue::try_from(value).ok()?;
                 value.set_sensitive(true);
                 request.headers_mut().insert(name.clone(), value);
@@ -250,7 +238,7 @@ impl HttpAuthenticator {
     }
 }
 
-/// One header for each property; `None` where there are too many, or one that no header can say.
+/// Adds one header per user property. Returns `None` if the properties exceed the limits or one is not a valid header.
 fn add_properties(request: &mut reqwest::Request, properties: &[(String, String)]) -> Option<()> {
     let bytes: usize = properties.iter().map(|(name, value)| name.len() + value.len()).sum();
     if properties.len() > PROPERTIES_MAX || bytes > PROPERTIES_BYTES_MAX {
@@ -281,7 +269,7 @@ impl Authenticator for HttpAuthenticator {
             Err(fault) => self.fault.store(Some(Arc::new((*fault, Instant::now())))),
         }
         answer.or_else(|fault| {
-            tracing::warn!(fault, "the http authenticator cannot say");
+            tracing::warn!(fault, "the HTTP authenticator is unavailable");
             match self.when_down {
                 WhenDown::Refuse => Err(CannotSay),
                 WhenDown::Ignore => Ok(Verdict::NotMine),
@@ -302,7 +290,7 @@ async fn answered(response: Response, presented: &Presented<'_>) -> Result<Verdi
         return Ok(accepted(presented, false));
     }
     if status.is_server_error() {
-        return Err("it answered with an error of its own");
+        return Err("the service returned a 5xx status");
     }
     if status != StatusCode::OK {
         return Ok(Verdict::NotMine);
@@ -310,11 +298,11 @@ async fn answered(response: Response, presented: &Presented<'_>) -> Result<Verdi
     let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let kind = kind.split(';').next().unwrap_or_default().trim();
     if !kind.eq_ignore_ascii_case("application/json") {
-        return Err("it did not answer with application/json");
+        return Err("the response's content type is not application/json");
     }
-    let body = outbound::body(response, ANSWER_BYTES_MAX).await.ok_or("its answer is too long, or broke off")?;
-    let answer: Answer =
-        serde_json::from_slice(&body).map_err(|_| "its answer has no result of allow, deny or ignore")?;
+    let body = outbound::body(response, ANSWER_BYTES_MAX).await.ok_or("the response is too large or truncated")?;
+    let answer: Answer = serde_json::from_slice(&body)
+        .map_err(|_| "the response is not a valid JSON object with a result of allow, deny or ignore")?;
     Ok(match answer.result {
         Answered::Allow => accepted(presented, answer.is_superuser),
         Answered::Deny => Verdict::Refused,
@@ -322,24 +310,24 @@ async fn answered(response: Response, presented: &Presented<'_>) -> Result<Verdi
     })
 }
 
-/// The service received the user name, and vouches for it.
+/// Accepts the client under the user name from CONNECT, which the service is trusted to have checked.
 fn accepted(presented: &Presented<'_>, superuser: bool) -> Verdict {
     let account = Account::new(presented.username.unwrap_or_default(), Role::Client);
     Verdict::Accepted(Arc::new(Account { superuser, ..account }))
 }
 
-/// Scheme, host and port, all of which stand before the first placeholder.
+/// Returns the scheme, host and port of the URL, which must all precede the first placeholder.
 fn origin(url: &Template) -> Result<String, SetupError> {
     let beginning = url.beginning();
     let parsed = outbound::url(beginning)?;
     let has_path = beginning.split_once("://").is_some_and(|(_, rest)| rest.contains(['/', '?', '#']));
     if !url.is_plain() && !has_path {
-        return Err(SetupError::new("placeholders in url must stand behind the host, such as http://host/${ClientId}"));
+        return Err(SetupError::new("placeholders in url must come after the host, as in http://host/${ClientId}"));
     }
     Ok(parsed.origin().ascii_serialization())
 }
 
-/// RFC 3986, 2.3: everything but unreserved characters is escaped.
+/// Percent-encodes everything except unreserved characters (RFC 3986, 2.3).
 fn percent_encoded(value: &str) -> String {
     let mut text = String::with_capacity(value.len());
     for byte in value.bytes() {

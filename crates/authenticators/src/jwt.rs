@@ -1,7 +1,7 @@
-//! Signed tokens (RFC 7519) in the user name or the password of CONNECT.
+//! Authenticates JSON Web Tokens (RFC 7519) sent in the user name or password of CONNECT.
 //!
-//! What does not look like a token, or was signed by nobody known here, is not this authenticator's; a token that is signed
-//! but does not hold is refused.
+//! A value that is not a JWT, or is not signed by a known key, is left to the next authenticator. A correctly signed
+//! token with invalid claims is rejected.
 
 use crate::{ClaimRules, FetchedKeys, TokenField, VerifyingKeys, claims::EXPIRED};
 use async_trait::async_trait;
@@ -15,19 +15,17 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-/// The longest token, in bytes.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
-/// Where the keys come from.
+/// The source of the keys that verify token signatures.
 #[derive(Debug)]
 pub enum Keys {
-    /// They stay the same.
     Fixed(Arc<VerifyingKeys>),
-    /// They are fetched again and again.
+    /// The keys are fetched periodically from a JWKS URL.
     Fetched(Arc<FetchedKeys>),
 }
 
-/// See the module.
+/// The authenticator for JSON Web Tokens.
 pub struct Jwt {
     name: &'static str,
     keys: Keys,
@@ -41,13 +39,13 @@ impl fmt::Debug for Jwt {
 }
 
 impl Jwt {
-    /// An authenticator of that name.
+    /// Creates the authenticator. `name` identifies it in metrics and logs.
     #[must_use]
     pub fn new(name: &'static str, keys: Keys, rules: ClaimRules) -> Self {
         Jwt { name, keys, rules }
     }
 
-    /// The keys to verify a token of this header with; `None` where none can have signed it.
+    /// Returns the keys for a token with this header, or `None` if no key matches its key id and algorithm.
     async fn keys_for(&self, header: &Header) -> Result<Option<Arc<VerifyingKeys>>, CannotSay> {
         let key_id = header.kid.as_deref();
         let fetched = match &self.keys {
@@ -58,7 +56,7 @@ impl Jwt {
         if let Some(keys) = present.filter(|keys| keys.has_key_for(key_id, header.alg)) {
             return Ok(Some(keys));
         }
-        // It may be signed by a key made since: the set is fetched before its time.
+        // The token may be signed with a new key, so refresh the key set early.
         fetched.fetched_anew().await;
         let keys = fetched.current().ok_or(CannotSay)?;
         Ok(keys.has_key_for(key_id, header.alg).then_some(keys))
@@ -92,7 +90,11 @@ impl Authenticator for Jwt {
         match self.rules.account(&claims, presented, now_s) {
             Ok(account) => Ok(Verdict::Accepted(Arc::new(account))),
             Err(reason) => {
-                tracing::debug!(authenticator = self.name, reason, "a signed token does not hold");
+                tracing::debug!(
+                    authenticator = self.name,
+                    reason,
+                    "rejected a correctly signed token because of its claims"
+                );
                 Ok(if reason == EXPIRED { Verdict::Expired } else { Verdict::Refused })
             }
         }
@@ -106,14 +108,14 @@ impl Authenticator for Jwt {
     }
 }
 
-/// The header names extensions that must be understood (RFC 7515, 4.1.11), of which none is here.
+/// Returns true if the header is invalid or lists critical extensions (RFC 7515, 4.1.11). No extensions are supported.
 fn demands_more(token: &str) -> bool {
     let header = token.split('.').next().unwrap_or_default();
     let header = URL_SAFE_NO_PAD.decode(header).unwrap_or_default();
     serde_json::from_slice::<Map<String, Value>>(&header).map_or(true, |header| header.contains_key("crit"))
 }
 
-/// Three parts of base64url, the first of which is a JSON object.
+/// Returns true if the text has three base64url parts and the first starts like a JSON object.
 fn is_token(text: &str) -> bool {
     let of_base64 = |part: &str| part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_');
     let mut parts = text.split('.');

@@ -1,10 +1,10 @@
-//! Authenticators beside the users that the cluster stores: signed tokens, an HTTP service, certificates. Each is one link
-//! of the chain that `admission` asks in order.
+//! Authenticators for JWTs, an external HTTP service and client certificates. Each is one entry in the chain that
+//! `admission` runs.
 //!
-//! What belongs here: how credentials of a kind are verified, and the libraries that do it. What does not: the order,
-//! limits on guessing, stored users (`admission`); which keys of the configuration lead to which settings (`node`).
+//! The `admission` crate handles the order, the failure limit and stored users. The `node` crate maps the configuration
+//! to these settings.
 //!
-//! No secret, token or name of a client is ever shown by `Debug`, nor logged above `debug`.
+//! Secrets, tokens and client names never appear in `Debug` output or in logs above the `debug` level.
 
 #![forbid(unsafe_code)]
 

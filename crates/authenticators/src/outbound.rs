@@ -1,30 +1,29 @@
-//! Requests to servers that the configuration names: nowhere else, by no proxy, within bounds.
+//! The HTTP client for authenticators. It contacts only the configured servers, uses no proxy, and limits time and
+//! response size.
 
 use crate::SetupError;
 use reqwest::{Certificate, Client, Response, Url, redirect::Policy};
 use rollcall_text_files::Pem;
 use std::time::Duration;
 
-/// Idle connections kept to a server.
+/// The maximum number of idle connections per server.
 const IDLE_MAX: usize = 16;
-/// How long they are kept.
 const IDLE_FOR: Duration = Duration::from_secs(60);
 
-/// Whom a server is taken for, where it is asked over TLS.
+/// The settings for verifying a server's TLS certificate.
 #[derive(Clone, Debug, Default)]
 pub struct OutboundTls {
-    /// PEM with the authorities that may have signed its certificate; the public ones where there is none.
+    /// The trusted CA certificates in PEM. If `None`, the built-in public roots are used.
     pub authorities: Option<Vec<u8>>,
 }
 
-/// How long a request may take.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Within {
     pub(crate) connect: Duration,
     pub(crate) whole: Duration,
 }
 
-/// Redirects are not followed: who answers is whom the configuration names.
+/// Builds the HTTP client. It does not follow redirects, so only the configured server can respond.
 pub(crate) fn client(tls: &OutboundTls, within: Within) -> Result<Client, SetupError> {
     let mut builder = Client::builder()
         .redirect(Policy::none())
@@ -45,19 +44,19 @@ pub(crate) fn client(tls: &OutboundTls, within: Within) -> Result<Client, SetupE
             .into_iter()
             .fold(builder.tls_built_in_root_certs(false), |builder, authority| builder.add_root_certificate(authority));
     }
-    builder.build().map_err(|error| SetupError::new(format!("no HTTP client can be made: {error}")))
+    builder.build().map_err(|error| SetupError::new(format!("cannot create the HTTP client: {error}")))
 }
 
-/// A URL of HTTP or HTTPS. What is wrong is said without the text, which may hold a secret.
+/// Parses an HTTP or HTTPS URL. Errors omit the URL, because it may contain a secret.
 pub(crate) fn url(text: &str) -> Result<Url, SetupError> {
-    let url = Url::parse(text).map_err(|error| SetupError::new(format!("the URL cannot be read: {error}")))?;
+    let url = Url::parse(text).map_err(|error| SetupError::new(format!("the URL is invalid: {error}")))?;
     match url.scheme() {
         "http" | "https" if url.has_host() => Ok(url),
         _ => Err(SetupError::new("the URL must begin with http:// or https:// and a host")),
     }
 }
 
-/// The body of an answer; `None` when it is longer than this, or breaks off.
+/// Reads a response body. Returns `None` if it exceeds `bytes_max` or is truncated.
 pub(crate) async fn body(mut response: Response, bytes_max: usize) -> Option<Vec<u8>> {
     if response.content_length().is_some_and(|len| len > bytes_max as u64) {
         return None;

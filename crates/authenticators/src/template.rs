@@ -1,18 +1,18 @@
-//! Texts with placeholders, `${…}`, that what a client presents fills in.
+//! String templates whose `${…}` placeholders are replaced with values from the connecting client.
 
 use rollcall_contracts::Presented;
 use std::borrow::Cow;
 
-/// Why a text is no template.
+/// A syntax error in a template.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TemplateError {
-    /// A `${` without its `}`. The text is not shown, since it may hold a secret.
+    /// A `${` has no closing `}`. The message omits the template, because it may contain a secret.
     #[error("a ${{ is not closed")]
     Open,
-    /// Something unknown between the braces.
+    /// The placeholder name is unknown.
     #[error(
-        "${{{0}}} is no placeholder; there are ${{ClientId}}, ${{Username}}, ${{Password}}, ${{PeerHost}}, \
-         ${{Certificate.CommonName}} and ${{Certificate.SerialNumber}}"
+        "${{{0}}} is not a valid placeholder; use one of ${{ClientId}}, ${{Username}}, ${{Password}}, \
+         ${{PeerHost}}, ${{Certificate.CommonName}} or ${{Certificate.SerialNumber}}"
     )]
     Unknown(String),
 }
@@ -33,17 +33,17 @@ enum Part {
     Field(Field),
 }
 
-/// A text with placeholders.
+/// A string with `${…}` placeholders.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Template {
     parts: Vec<Part>,
 }
 
 impl Template {
-    /// Reads a text. Everything but `${…}` stands for itself.
+    /// Parses a template. Everything outside `${…}` is literal text.
     ///
     /// # Errors
-    /// When a placeholder is not closed, or not known.
+    /// Fails if a placeholder is unclosed or unknown.
     pub fn parse(text: &str) -> Result<Self, TemplateError> {
         let mut parts = Vec::new();
         let mut rest = text;
@@ -61,12 +61,12 @@ impl Template {
         Ok(Template { parts })
     }
 
-    /// Whether it says the user name of CONNECT.
+    /// Returns true if the template contains `${Username}`.
     pub(crate) fn says_username(&self) -> bool {
         self.parts.contains(&Part::Field(Field::Username))
     }
 
-    /// What stands before the first placeholder.
+    /// Returns the text before the first placeholder.
     pub(crate) fn beginning(&self) -> &str {
         match self.parts.first() {
             Some(Part::Text(text)) => text,
@@ -74,17 +74,18 @@ impl Template {
         }
     }
 
-    /// Whether it has no placeholder.
+    /// Returns true if the template has no placeholders.
     pub(crate) fn is_plain(&self) -> bool {
         self.parts.iter().all(|part| matches!(part, Part::Text(_)))
     }
 
-    /// The text for a client; `None` where it presented no such thing, or a password that is not UTF-8.
+    /// Renders the template for a client. Returns `None` if a needed value is missing or is a password that is not
+    /// UTF-8.
     pub(crate) fn filled_in(&self, presented: &Presented<'_>) -> Option<String> {
         self.filled_in_with(presented, str::to_owned)
     }
 
-    /// The same, with what is filled in written in another way.
+    /// Renders the template and applies an encoding function to each substituted value.
     pub(crate) fn filled_in_with(&self, presented: &Presented<'_>, written: impl Fn(&str) -> String) -> Option<String> {
         let mut filled = String::new();
         for part in &self.parts {
@@ -157,6 +158,6 @@ mod tests {
     fn what_is_no_placeholder_is_refused_with_those_there_are() {
         assert_eq!(Template::parse("a${ClientId"), Err(TemplateError::Open));
         let error = Template::parse("${user}").unwrap_err();
-        assert!(error.to_string().contains("${user} is no placeholder; there are ${ClientId}"), "{error}");
+        assert!(error.to_string().contains("${user} is not a valid placeholder; use one of ${ClientId}"), "{error}");
     }
 }

@@ -1,5 +1,5 @@
-//! Keys that tokens are verified with: a secret, public keys in PEM, or a JSON web key set (RFC 7517). Which algorithms a key
-//! is good for follows from the key and never from the token.
+//! The keys that verify JWT signatures: an HMAC secret, a PEM public key or a JSON Web Key Set (RFC 7517). The key
+//! determines the allowed algorithms; the token never does.
 
 use crate::SetupError;
 use base64::{
@@ -15,9 +15,9 @@ use rollcall_text_files::Pem;
 use serde_json::{Map, Value};
 use std::fmt;
 
-/// Most keys of one set; the rest is left out.
+/// The maximum number of keys read from a key set. Further keys are ignored.
 pub(crate) const SET_KEYS_MAX: usize = 64;
-/// The shortest secret of HMAC, in bytes: 256 bits (RFC 7518, 3.2).
+/// The minimum length of an HMAC secret: 256 bits (RFC 7518, 3.2).
 const SECRET_BYTES_MIN: usize = 32;
 
 const HMAC: &[Algorithm] = &[Algorithm::HS256, Algorithm::HS384, Algorithm::HS512];
@@ -26,12 +26,12 @@ const RSA: &[Algorithm] =
 const EC: &[Algorithm] = &[Algorithm::ES256, Algorithm::ES384];
 const ED: &[Algorithm] = &[Algorithm::EdDSA];
 
-/// How a secret of HMAC is written.
+/// The encoding of a configured HMAC secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HmacSecret {
-    /// Its bytes are those of the text.
+    /// The UTF-8 bytes of the text are the secret.
     Plain,
-    /// Base64, of either alphabet, with or without padding.
+    /// Standard or URL-safe Base64, with or without padding.
     Base64,
 }
 
@@ -41,7 +41,7 @@ struct VerifyingKey {
     algorithms: Vec<Algorithm>,
 }
 
-/// Keys, any of which may have signed a token.
+/// A set of keys for verifying token signatures.
 pub struct VerifyingKeys {
     keys: Vec<VerifyingKey>,
 }
@@ -53,10 +53,10 @@ impl fmt::Debug for VerifyingKeys {
 }
 
 impl VerifyingKeys {
-    /// One secret, for HS256, HS384 and HS512.
+    /// Creates a key for HS256, HS384 and HS512 from a secret.
     ///
     /// # Errors
-    /// When it is too short to be safe, or not Base64 where it should be.
+    /// Fails if the secret is too short or is not in the given encoding.
     pub fn hmac(secret: &str, written: HmacSecret) -> Result<Self, SetupError> {
         let secret = match written {
             HmacSecret::Plain => secret.as_bytes().to_vec(),
@@ -66,17 +66,14 @@ impl VerifyingKeys {
         };
         if secret.len() < SECRET_BYTES_MIN {
             return Err(SetupError::new(format!(
-                "the secret has {} bytes; a token signed with fewer than {SECRET_BYTES_MIN} can be guessed: set a longer one",
+                "the secret has {} bytes, which is too easy to guess: use at least {SECRET_BYTES_MIN} bytes",
                 secret.len()
             )));
         }
         Ok(VerifyingKeys::one(DecodingKey::from_secret(&secret), HMAC))
     }
 
-    /// One public key in PEM: RSA for RS256 to PS512, P-256 or P-384 for ES256 or ES384, Ed25519 for EdDSA.
-    ///
-    /// # Errors
-    /// When it is no such key.
+    /// Parses a PEM public key: RSA for RS256 to PS512, P-256 or P-384 for ES256 or ES384, or Ed25519 for EdDSA.
     pub fn public_key(pem: &[u8]) -> Result<Self, SetupError> {
         let pem =
             Pem::read(pem).and_then(|pem| pem.public_key()).map_err(|error| SetupError::new(error.to_string()))?;
@@ -85,24 +82,26 @@ impl VerifyingKeys {
         let read = read.or_else(|_| DecodingKey::from_ec_pem(pem).map(|key| (key, EC)));
         let read = read.or_else(|_| DecodingKey::from_ed_pem(pem).map(|key| (key, ED)));
         let (key, algorithms) = read.map_err(|_| {
-            SetupError::new("this is no public key in PEM (-----BEGIN PUBLIC KEY-----) of RSA, P-256, P-384 or Ed25519")
+            SetupError::new(
+                "expected an RSA, P-256, P-384 or Ed25519 public key in PEM format (-----BEGIN PUBLIC KEY-----)",
+            )
         })?;
         Ok(VerifyingKeys::one(key, algorithms))
     }
 
-    /// A JSON web key set. Keys that are not for signing, or of a kind that is not known here, are left out.
+    /// Parses a JSON Web Key Set. Skips keys that are not for signatures or have an unsupported type.
     ///
     /// # Errors
-    /// When it is no key set, or has no usable key.
+    /// Fails if the JSON is not a key set or contains no usable key.
     pub fn set(json: &[u8]) -> Result<Self, SetupError> {
         let set: Map<String, Value> =
-            serde_json::from_slice(json).map_err(|_| SetupError::new("this is no JSON object with keys"))?;
+            serde_json::from_slice(json).map_err(|_| SetupError::new("the key set is not a JSON object"))?;
         let Some(Value::Array(keys)) = set.get("keys") else {
-            return Err(SetupError::new("a key set has an array named keys"));
+            return Err(SetupError::new("the key set has no `keys` array"));
         };
         let keys: Vec<_> = keys.iter().take(SET_KEYS_MAX).filter_map(of_jwk).collect();
         if keys.is_empty() {
-            return Err(SetupError::new("the key set has no key that a token can be verified with"));
+            return Err(SetupError::new("the key set contains no key that can verify token signatures"));
         }
         Ok(VerifyingKeys { keys })
     }
@@ -111,19 +110,19 @@ impl VerifyingKeys {
         VerifyingKeys { keys: vec![VerifyingKey { id: None, key, algorithms: algorithms.to_vec() }] }
     }
 
-    /// Whether a key may have signed a token of this header.
+    /// Returns true if a key matches the token's key id and algorithm.
     pub(crate) fn has_key_for(&self, key_id: Option<&str>, algorithm: Algorithm) -> bool {
         self.keys.iter().any(|key| key.fits(key_id, algorithm))
     }
 
-    /// The claims of a token that one of the keys signed.
+    /// Returns the token's claims if one of the keys verifies its signature.
     pub(crate) fn verified(
         &self,
         token: &str,
         key_id: Option<&str>,
         algorithm: Algorithm,
     ) -> Option<Map<String, Value>> {
-        // Signatures only: times and names are checked by `claims`.
+        // Verify only the signature. The `claims` module validates times and names.
         let mut signature = Validation::new(algorithm);
         signature.required_spec_claims.clear();
         (signature.validate_exp, signature.validate_nbf, signature.validate_aud) = (false, false, false);
@@ -178,7 +177,7 @@ fn algorithm(of_key: KeyAlgorithm) -> Algorithm {
         KeyAlgorithm::PS384 => Algorithm::PS384,
         KeyAlgorithm::PS512 => Algorithm::PS512,
         KeyAlgorithm::EdDSA => Algorithm::EdDSA,
-        // Those of encryption have been left out as such, or verify nothing.
+        // This covers RS256 and the encryption algorithms. Keys marked for encryption use were already skipped.
         _ => Algorithm::RS256,
     }
 }

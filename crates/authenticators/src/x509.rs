@@ -1,9 +1,8 @@
-//! Certificates of clients (mutual TLS): whom a verified certificate stands for, and whether the device it belongs to is
-//! registered.
+//! Authenticates clients by their TLS certificates: derives the user name and optionally checks the device registry.
 //!
-//! The handshake proved that the client holds the certificate's key and that an authority of this node signed it. Where
-//! devices are registered, a certificate counts only while it is active; one that comes for the first time may be
-//! registered on the spot.
+//! The handshake has already proved that the client holds the private key and that a trusted CA signed the certificate.
+//! If registration is required, a certificate is accepted only while it is active. An unknown certificate may be
+//! registered on its first connect.
 
 use async_trait::async_trait;
 use rollcall_cluster::{CertificateState, DeviceCertificate};
@@ -12,32 +11,32 @@ use rollcall_contracts::{
 };
 use std::{fmt, sync::Arc};
 
-/// Which part of a certificate is the account's name.
+/// The certificate field that provides the user name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum IdentityFrom {
-    /// The common name of its subject.
+    /// The common name of the subject.
     CommonName,
-    /// Its whole subject, as RFC 4514 writes it.
+    /// The whole subject in RFC 4514 format.
     DistinguishedName,
-    /// The first of its alternative names.
+    /// The first subject alternative name.
     AlternativeName,
 }
 
-/// Which certificates count.
+/// Selects which client certificates are accepted.
 #[derive(Clone)]
 pub enum Devices {
-    /// Any that an authority of this node signed.
+    /// Accepts any certificate signed by a trusted CA.
     Any,
-    /// Those that are registered and active.
+    /// Accepts only certificates that are registered and active.
     Registered {
-        /// What is registered.
         registry: Arc<dyn DeviceRegistry>,
-        /// The state in which others are registered at their first connect; `None`: they are refused.
+        /// The state in which an unknown certificate is registered on its first connect. If `None`, unknown
+        /// certificates are rejected.
         just_in_time: Option<CertificateState>,
     },
 }
 
-/// See the module.
+/// The authenticator for TLS client certificates.
 pub struct X509 {
     identity: IdentityFrom,
     devices: Devices,
@@ -50,7 +49,6 @@ impl fmt::Debug for X509 {
 }
 
 impl X509 {
-    /// An authenticator of certificates.
     #[must_use]
     pub fn new(identity: IdentityFrom, devices: Devices) -> Self {
         X509 { identity, devices }
@@ -75,7 +73,7 @@ impl Authenticator for X509 {
     async fn authenticate(&self, presented: &Presented<'_>) -> Result<Verdict, CannotSay> {
         let Some(certificate) = presented.certificate else { return Ok(Verdict::NotMine) };
         let Some(name) = self.name(certificate) else {
-            tracing::debug!("a certificate has no such name as auth.x509.username_from says");
+            tracing::debug!("the certificate lacks the field selected by auth.x509.username_from");
             return Ok(Verdict::Refused);
         };
         let registered_certificate = match &self.devices {
@@ -105,7 +103,7 @@ async fn may_connect(
     let device = match registry.device(&certificate.fingerprint)? {
         Some(device) => device,
         None => {
-            // Without an authority that is registered, nobody answers for it.
+            // Just-in-time registration requires that a registered CA signed the certificate.
             let (Some(state), Some(authority)) = (just_in_time, certificate.authority) else { return Ok(false) };
             let device = first_seen(certificate, &authority, state);
             if registry.register(&certificate.fingerprint, device.clone()).await? {

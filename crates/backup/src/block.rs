@@ -1,21 +1,20 @@
-//! Blocks and the chain of their checksums.
+//! The block framing and the checksum chain of a backup file.
 
 use xxhash_rust::xxh3::Xxh3;
 
-/// Bytes of kind and length.
+/// The size of a block's kind and length fields.
 pub(crate) const FRAME_BYTES: usize = 9;
-/// Bytes of a checksum.
 pub(crate) const CHECKSUM_BYTES: usize = 16;
-/// Bytes of a group's body before its state.
+/// The size of the group id and log index that precede the state in a group block.
 pub(crate) const GROUP_HEAD_BYTES: usize = 12;
 
-/// The kinds of blocks.
+/// The block kinds.
 pub(crate) const HEAD: u8 = 1;
 pub(crate) const GROUP: u8 = 2;
 pub(crate) const END: u8 = 3;
 pub(crate) const SESSIONS: u8 = 4;
 
-/// The checksum of the block before, and so of all before it.
+/// The checksum of the previous block, which also covers all earlier blocks.
 #[derive(Clone, Copy)]
 pub(crate) struct Chain(u128);
 
@@ -26,7 +25,7 @@ impl Chain {
         Chain(hash.digest128())
     }
 
-    /// Goes on by a block whose body comes in two pieces.
+    /// Adds a block whose body is `head` followed by `rest`, and returns the block's checksum.
     pub(crate) fn follow(&mut self, frame: [u8; FRAME_BYTES], head: &[u8], rest: &[u8]) -> [u8; CHECKSUM_BYTES] {
         let mut hash = Xxh3::new();
         hash.update(&self.0.to_le_bytes());

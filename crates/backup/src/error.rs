@@ -1,40 +1,29 @@
-//! Why bytes are no backup that can be used: sentences for whoever holds the file.
+//! The errors of reading a backup file. Their messages are shown to the operator.
 
 use crate::FORMAT_VERSION;
 
-/// See the module.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BackupFileError {
-    /// It begins with something else.
-    #[error("this is no backup of Rollcall")]
+    /// The file does not start with the magic bytes.
+    #[error("the file is not a Rollcall backup")]
     NoBackup,
-    /// Written by a later release.
+    /// A newer release wrote the backup.
     #[error(
-        "the backup has format version {found}, and this program knows {FORMAT_VERSION}: use the release that took it, \
-         or a later one"
+        "the backup has format version {found}, but this release supports only up to {FORMAT_VERSION}; use \
+         the release that created the backup, or a newer one"
     )]
-    Newer {
-        /// The version found.
-        found: u8,
-    },
-    /// It ends too early.
-    #[error("the backup ends before its end: it was cut; fetch it again, or take another")]
+    Newer { found: u8 },
+    #[error("the backup is truncated; download it again, or create a new one")]
     Cut,
-    /// A checksum does not fit, or a block says what none says.
-    #[error("the backup is damaged at {place}; fetch it again, or take another")]
+    /// A checksum does not match, or a block has invalid content.
+    #[error("the backup is damaged at {place}; download it again, or create a new one")]
     Damaged {
-        /// Where.
+        /// The block that the reader expected when it found the damage.
         place: String,
     },
-    /// Whole blocks in an order in which they were not written.
-    #[error("the backup is not in order: {found} comes where {wanted} belongs; fetch it again, or take another")]
-    OutOfOrder {
-        /// What comes.
-        found: String,
-        /// What should.
-        wanted: String,
-    },
-    /// It goes on.
-    #[error("something follows the end of the backup; fetch it again, or take another")]
+    /// The blocks are intact but in the wrong order.
+    #[error("the backup is out of order: expected {wanted}, found {found}; download it again, or create a new one")]
+    OutOfOrder { found: String, wanted: String },
+    #[error("the backup has extra data after its end marker; download it again, or create a new one")]
     GoesOn,
 }

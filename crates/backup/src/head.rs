@@ -1,29 +1,27 @@
-//! What a backup says of itself.
+//! The header of a backup file.
 
 use crate::{FORMAT_VERSION, FORMAT_VERSION_WITHOUT_SESSIONS, MAGIC, TEXT_BYTES_MAX};
 use rollcall_types::{BackupId, ClusterTime};
 
-/// The first block.
+/// The metadata in the first block of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BackupHead {
-    /// Drawn when it was taken.
+    /// A random id, generated when the backup was created.
     pub id: BackupId,
-    /// When it was begun: cluster time.
+    /// The cluster time at which the backup started.
     pub taken_at: ClusterTime,
-    /// How many partitions the cluster has.
+    /// The number of partitions in the cluster.
     pub partitions: u16,
-    /// The cluster's id.
     pub cluster_id: String,
-    /// The cluster's name.
     pub cluster_name: String,
-    /// Version of the program that took it.
+    /// The version of the program that created the backup.
     pub program: String,
-    /// Sessions may follow the groups. The format version says so.
+    /// True if session blocks may follow the group blocks. This is stored as the format version.
     pub has_sessions: bool,
 }
 
 impl BackupHead {
-    /// How many groups follow: the cluster group and the partitions.
+    /// Returns the number of group blocks: one for the cluster group and one per partition.
     #[must_use]
     pub fn groups(&self) -> u32 {
         u32::from(self.partitions) + 1
@@ -42,7 +40,7 @@ impl BackupHead {
         body
     }
 
-    /// `None` when it says what none says.
+    /// Returns `None` if the bytes are not a valid header.
     pub(crate) fn decode(body: &[u8], has_sessions: bool) -> Option<BackupHead> {
         let (id, rest) = body.split_first_chunk::<16>()?;
         let (taken_at, rest) = rest.split_first_chunk::<8>()?;
@@ -67,7 +65,7 @@ impl BackupHead {
     }
 }
 
-/// What comes before the first block.
+/// Returns the magic bytes and the format version, which precede the first block.
 pub(crate) fn preamble(has_sessions: bool) -> [u8; 17] {
     let mut bytes = [if has_sessions { FORMAT_VERSION } else { FORMAT_VERSION_WITHOUT_SESSIONS }; 17];
     bytes[..16].copy_from_slice(MAGIC);

@@ -1,20 +1,20 @@
-//! The form of a backup: how parts become bytes, and how bytes are known to be those parts, whole and in order.
+//! The backup file format: encodes the parts of a backup, and verifies on reading that they are complete and in order.
 //!
 //! ```text
-//! file  = "rollcall backup\n"  version (1 byte)  head  group (one for each, the cluster group first)  sessions (any number)  end
+//! file  = "rollcall backup\n"  version (1 byte)  header  group (one each, cluster group first)  sessions (any number)  end
 //! block = kind (1)  length of the body (8)  body  checksum (16)
-//! head  = id (16)  time (8)  partitions (2)  cluster id, cluster name, program: length (2) and UTF-8
+//! header = id (16)  time (8)  partitions (2)  cluster id, cluster name, program: length (2) and UTF-8
 //! group = group (4)  index (8)  state
 //! sessions = inbox group (2)  part
 //! end   = number of groups (4)
 //! ```
 //!
-//! Numbers are little-endian. A checksum is XXH3 of 128 bits over the checksum of the block before (the first: over what
-//! comes before the first block), kind, length and body: a block that is cut, changed, missing or of another file
-//! does not fit. It detects corruption, not forgery. States are what snapshots of their groups hold, with a version of their
-//! own; what is in them is not known here.
+//! Numbers are little-endian. A block's checksum is the 128-bit XXH3 of the previous block's checksum, the kind, the
+//! length and the body. The first block uses the hash of the magic bytes and version as the previous checksum. The
+//! chain detects a block that is truncated, modified, missing or from another file. It detects corruption, not forgery.
 //!
-//! What does not belong here: reading and writing files, and what is done with the parts.
+//! A state has the snapshot encoding of its group, with its own format version, and is opaque to this crate. This crate
+//! does no file I/O.
 
 #![forbid(unsafe_code)]
 
@@ -29,13 +29,13 @@ pub use head::BackupHead;
 pub use reader::{BackupReader, Part};
 pub use writer::BackupWriter;
 
-/// What every backup begins with.
+/// The first bytes of every backup file.
 pub const MAGIC: &[u8; 16] = b"rollcall backup\n";
-/// The version of a backup with sessions. Older ones are read for ever.
+/// The format version of a backup with sessions. Older versions must remain readable permanently.
 pub const FORMAT_VERSION: u8 = 2;
-/// That of a cluster without inbox groups, which earlier releases read.
+/// The format version for a cluster without inbox groups. Earlier releases can read it.
 const FORMAT_VERSION_WITHOUT_SESSIONS: u8 = 1;
-/// Largest body of a block, in bytes: the largest snapshot of a group, and its head.
+/// The maximum size of a block body: the largest snapshot of a group plus its header.
 pub const BODY_BYTES_MAX: u64 = (1 << 30) + 64;
-/// Longest text of a head, in bytes.
+/// The maximum size of a string in the backup header.
 pub const TEXT_BYTES_MAX: usize = 1024;

@@ -1,4 +1,4 @@
-//! Bytes to parts, as they arrive.
+//! An incremental parser for backup files.
 
 use crate::{
     BODY_BYTES_MAX, BackupFileError, BackupHead, FORMAT_VERSION, FORMAT_VERSION_WITHOUT_SESSIONS, MAGIC,
@@ -6,32 +6,30 @@ use crate::{
 };
 use rollcall_types::{GroupId, InboxGroup, LogIndex};
 
-/// One part, known to be whole.
+/// A part of a backup whose checksum has been verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Part {
-    /// What the backup says of itself. Always the first.
+    /// The backup's metadata. This is always the first part.
     Head(BackupHead),
-    /// A group, in the order of their numbers.
+    /// The state of one Raft group. Groups appear in the order of their ids.
     Group {
-        /// Which.
         group: GroupId,
-        /// Where its log stood.
+        /// The log index at which the state was read.
         index: LogIndex,
-        /// Its state, as a snapshot holds it.
+        /// The state in snapshot encoding.
         state: Vec<u8>,
     },
-    /// Some sessions, or messages that are queued for them.
+    /// A chunk of an inbox group's sessions or of their queued messages.
     Sessions {
-        /// Where they belong.
         group: InboxGroup,
-        /// With a version of its own.
+        /// The encoded chunk, which has its own format version.
         part: Vec<u8>,
     },
-    /// All groups were there.
+    /// The end marker: the backup is complete.
     End,
 }
 
-/// Reads one backup in pieces of any size. It holds one block at a time.
+/// Parses a backup from chunks of any size. It buffers one block at a time.
 pub struct BackupReader {
     waiting: Vec<u8>,
     chain: Chain,
@@ -43,7 +41,7 @@ pub struct BackupReader {
 enum Expects {
     Preamble,
     Head,
-    /// This group, of so many.
+    /// The id of the next group, and the total number of groups.
     Group(u32, u32),
     End(u32),
     Nothing,
@@ -61,15 +59,13 @@ impl Default for BackupReader {
 }
 
 impl BackupReader {
-    /// Takes the next bytes. Ask for all parts before giving more, so that they do not pile up.
+    /// Appends input bytes. Call [`Self::part`] until it returns `None` before pushing more, so that the buffer stays
+    /// small.
     pub fn push(&mut self, bytes: &[u8]) {
         self.waiting.extend_from_slice(bytes);
     }
 
-    /// The next part; `None` when more bytes are needed for one.
-    ///
-    /// # Errors
-    /// When this is no backup, or not what was written.
+    /// Returns the next part, or `None` if more bytes are needed. Fails if the input is not a backup or is damaged.
     pub fn part(&mut self) -> Result<Option<Part>, BackupFileError> {
         if self.expects == Expects::Preamble && !self.preamble()? {
             return Ok(None);
@@ -95,10 +91,7 @@ impl BackupReader {
         Ok(Some(part))
     }
 
-    /// Nothing more comes.
-    ///
-    /// # Errors
-    /// When something should.
+    /// Checks at the end of the input that the backup is complete.
     pub fn finish(&self) -> Result<(), BackupFileError> {
         match self.expects {
             Expects::Nothing => Ok(()),
@@ -109,7 +102,7 @@ impl BackupReader {
         }
     }
 
-    /// Whether what comes before the first block is there.
+    /// Consumes the magic bytes and the format version. Returns false if more bytes are needed.
     fn preamble(&mut self) -> Result<bool, BackupFileError> {
         let there = &self.waiting[..self.waiting.len().min(MAGIC.len())];
         if !MAGIC.starts_with(there) {
@@ -135,7 +128,7 @@ impl BackupReader {
 }
 
 impl Expects {
-    /// A block whose checksum fits, and what comes after it.
+    /// Parses a block whose checksum is verified. Returns its part and the block that is expected next.
     fn take(self, kind: u8, body: &[u8], has_sessions: bool) -> Result<(Part, Expects), BackupFileError> {
         match (kind, self) {
             (HEAD, Expects::Head) => {
@@ -162,8 +155,8 @@ impl Expects {
                 Ok((Part::Sessions { group: InboxGroup(u16::from_le_bytes(*group)), part: part.to_vec() }, self))
             }
             (END, Expects::End(groups)) if body == groups.to_le_bytes() => Ok((Part::End, Expects::Nothing)),
-            (HEAD, _) => Err(self.wrong("a head")),
-            (END, _) => Err(self.wrong("the end")),
+            (HEAD, _) => Err(self.wrong("a header")),
+            (END, _) => Err(self.wrong("the end marker")),
             _ => Err(self.damaged()),
         }
     }
@@ -178,9 +171,9 @@ impl Expects {
 
     fn name(self) -> String {
         match self {
-            Expects::Preamble | Expects::Head => "its head".to_owned(),
+            Expects::Preamble | Expects::Head => "the header".to_owned(),
             Expects::Group(group, _) => format!("the group {:?}", GroupId(group).to_string()),
-            Expects::End(_) | Expects::Nothing => "its end".to_owned(),
+            Expects::End(_) | Expects::Nothing => "the end marker".to_owned(),
         }
     }
 }

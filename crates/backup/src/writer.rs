@@ -1,4 +1,4 @@
-//! Parts to bytes.
+//! Encodes the parts of a backup as blocks.
 
 use crate::{
     BackupHead,
@@ -7,14 +7,15 @@ use crate::{
 };
 use rollcall_types::{GroupId, InboxGroup, LogIndex};
 
-/// Writes the blocks of one backup. States are not copied: what goes before and behind each is given instead.
+/// Encodes the blocks of one backup. To avoid copying a group's state, it returns only the bytes that go before and
+/// after the state.
 pub struct BackupWriter {
     chain: Chain,
     groups: u32,
 }
 
 impl BackupWriter {
-    /// The beginning of a backup, and what writes the rest.
+    /// Returns a writer and the first bytes of the backup: the preamble and the header block.
     #[must_use]
     pub fn begin(head: &BackupHead) -> (Self, Vec<u8>) {
         let mut writer = BackupWriter { chain: Chain::beginning(head.has_sessions), groups: 0 };
@@ -23,7 +24,8 @@ impl BackupWriter {
         (writer, bytes)
     }
 
-    /// What goes before and behind the state of a group that was read at this position of its log.
+    /// Returns the bytes to write before and after a group's state. `index` is the log index at which the state was
+    /// read.
     pub fn group(&mut self, group: GroupId, index: LogIndex, state: &[u8]) -> (Vec<u8>, Vec<u8>) {
         self.groups += 1;
         let mut head = group.0.to_le_bytes().to_vec();
@@ -33,12 +35,12 @@ impl BackupWriter {
         ([&frame[..], &head].concat(), checksum.to_vec())
     }
 
-    /// The next part of an inbox group's sessions, behind all groups.
+    /// Encodes the next chunk of an inbox group's sessions. Session blocks must follow all group blocks.
     pub fn sessions(&mut self, group: InboxGroup, part: &[u8]) -> Vec<u8> {
         self.block(SESSIONS, &[&group.0.to_le_bytes(), part].concat())
     }
 
-    /// The end.
+    /// Encodes the end marker.
     #[must_use]
     pub fn end(mut self) -> Vec<u8> {
         let groups = self.groups;

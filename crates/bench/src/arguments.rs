@@ -1,4 +1,4 @@
-//! The options of `rollcall bench`.
+//! Command-line options of `rollcall bench`.
 
 use clap::{Args, Subcommand, ValueEnum};
 use rollcall_terminal::account::AccountArguments;
@@ -38,7 +38,7 @@ pub(crate) enum BenchCommand {
     Sessions(BenchSessionsArguments),
 }
 
-/// What happens to each session.
+/// The step that `rollcall bench sessions` runs for each session.
 #[derive(Clone, Copy, Debug, ValueEnum, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Step {
@@ -52,7 +52,7 @@ pub(crate) enum Step {
     Delete,
 }
 
-/// Who sends to whom.
+/// The topology of publishers and subscribers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Shape {
     /// Each publisher has its own subscriber.
@@ -64,7 +64,7 @@ pub(crate) enum Shape {
 }
 
 impl Shape {
-    /// Its name on the command line.
+    /// Returns the name used on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Shape::Pairs => "pairs",
@@ -290,7 +290,7 @@ pub(crate) struct BenchSessionsArguments {
     pub(crate) measured: MeasuredArguments,
 }
 
-/// The clients that only connect and stay.
+/// Options for MQTT clients that only connect and stay idle.
 #[derive(Args, Debug)]
 pub(crate) struct DeviceArguments {
     /// MQTT protocol level; 4 is 3.1.1.

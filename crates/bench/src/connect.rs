@@ -1,5 +1,5 @@
-//! `rollcall bench connect`: MQTT connections opened as fast as CONNACKs come, at a fixed rate, or one after another,
-//! and then held.
+//! `rollcall bench connect`: opens MQTT connections (at the maximum rate, at a fixed rate, or serially) and then holds
+//! them open.
 
 use super::{
     arguments::BenchConnectArguments,
@@ -26,7 +26,6 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep_until},
 };
 
-/// What is reported.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     bench: &'static str,
@@ -40,14 +39,14 @@ pub(crate) struct Report {
     keep_alive_s: u16,
     pub(crate) connected: u64,
     pub(crate) failed: u64,
-    /// By CONNACK code, or by what came instead of one.
+    /// Failed connects, counted by CONNACK code or by the error that occurred instead of a CONNACK.
     pub(crate) failures: BTreeMap<String, u64>,
     ramp_s: f64,
     pub(crate) connects_per_s: f64,
-    /// From the TCP connection's beginning to the CONNACK; with a fixed rate, from the moment it was due.
+    /// Latency from the start of the TCP connect to the CONNACK. At a fixed rate it counts from the scheduled time.
     pub(crate) connack: LatencySummary,
     hold_s: u32,
-    /// Connections that the other side ended although nobody asked for it.
+    /// Number of connections that the broker closed unexpectedly.
     pub(crate) lost_while_held: u64,
     client_cpu_us_per_connect: f64,
     server_cpu_us_per_connect: Option<f64>,
@@ -60,7 +59,7 @@ pub(crate) fn run(arguments: &BenchConnectArguments) -> Result<(), Failure> {
     let report = runtime::run(arguments.measured.threads, measure(arguments))?;
     report::show(&report, arguments.measured.json, Report::text)?;
     match report.connected {
-        0 => Err(Failure::new(format!("nothing connected: {}", counts(&report.failures)))),
+        0 => Err(Failure::new(format!("no client connected: {}", counts(&report.failures)))),
         _ => Ok(()),
     }
 }
@@ -84,7 +83,6 @@ impl Shared {
     }
 }
 
-/// Runs the whole measurement.
 pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report, Failure> {
     let count = u64::from(arguments.count.get());
     let ids = IdSpace::new(&arguments.ids, count);
@@ -111,10 +109,10 @@ pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report,
     hold(arguments.hold_s, &shared).await;
     let held = Usage::of(pids)? - servers_before;
     let lost_while_held = shared.tally().lost;
-    // Everybody holds a receiver until here.
+    // The send cannot fail: `left` is a live receiver.
     let _ = leave.send(true);
     while let Some(ended) = tasks.join_next().await {
-        ended.map_err(|error| Failure::new(format!("a connection's task failed: {error}")))?;
+        ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))?;
     }
     let tally = shared.tally();
     let ramp_s = (tally.last_outcome - begin).as_secs_f64();
@@ -154,7 +152,7 @@ fn inflight(arguments: &BenchConnectArguments) -> u32 {
     if arguments.serial { 1 } else { arguments.inflight }
 }
 
-/// Opens all connections and returns when each has its CONNACK or has failed.
+/// Opens all connections and returns once each has received its CONNACK or failed.
 async fn open_all(
     arguments: &BenchConnectArguments,
     shared: &Arc<Shared>,
@@ -164,11 +162,11 @@ async fn open_all(
 ) -> Result<(), Failure> {
     let inflight = inflight(arguments);
     let permits = Arc::new(Semaphore::new(inflight as usize));
-    let closed = |_| Failure::new("the connections' count was closed");
+    let closed = |_| Failure::new("the semaphore that limits connects in flight was closed");
     let schedule = arguments.rate.map(|rate| Schedule::new(Instant::now(), rate));
     let timer = PreciseTimer::new()?;
     for number in 0..shared.devices.ids().count() {
-        // With a fixed rate, waiting for a permit is part of the latency; without, it is not.
+        // The wait for a permit counts towards the latency only at a fixed rate.
         let due = match &schedule {
             Some(schedule) => {
                 let due = schedule.take();
@@ -182,11 +180,11 @@ async fn open_all(
         tasks.spawn(device(Arc::clone(shared), number, due, permit, left.clone()));
         bar.set_position(number);
     }
-    // All permits are back when nobody waits for a CONNACK any more.
+    // All permits are free again once no connect is waiting for its CONNACK.
     permits.acquire_many(inflight).await.map_err(closed).map(|_| ())
 }
 
-/// One connection, from its beginning to its end.
+/// Connects one client, records the result, and holds the connection until the benchmark ends.
 async fn device(
     shared: Arc<Shared>,
     number: u64,
@@ -258,12 +256,12 @@ impl Report {
         if self.hold_s > 0 || self.lost_while_held > 0 {
             text.push_str(&format!("held     {} s, {} lost\n", self.hold_s, self.lost_while_held));
         }
-        text.push_str(&format!("client   {:.2} us of processor time a connect\n", self.client_cpu_us_per_connect));
+        text.push_str(&format!("client   {:.2} us of CPU time per connect\n", self.client_cpu_us_per_connect));
         if let (Some(cpu_us), Some(bytes)) =
             (self.server_cpu_us_per_connect, self.server_rss_growth_bytes_per_connection)
         {
             text.push_str(&format!(
-                "servers  {cpu_us:.2} us of processor time a connect, {bytes:.0} bytes a connection\n"
+                "servers  {cpu_us:.2} us of CPU time per connect, {bytes:.0} bytes per connection\n"
             ));
         }
         text

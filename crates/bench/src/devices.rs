@@ -1,4 +1,4 @@
-//! Devices that connect and stay: which ids, over which brokers, as whom.
+//! Simulated devices that connect and stay idle: their client ids, brokers and credentials.
 
 use super::{arguments::DeviceArguments, ids::IdSpace, source_address::source_of, target::resolve};
 use rollcall_client::mqtt::{Connect, ConnectError, MqttConnection, Version};
@@ -8,10 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Files the process needs beside its connections.
+/// File descriptors that the process needs in addition to its connections.
 const OTHER_FILES: u64 = 64;
 
-/// All devices of a measurement, known by their numbers from 0 on.
+/// The simulated devices of a benchmark, numbered from 0.
 pub(crate) struct Devices {
     targets: Vec<SocketAddr>,
     ids: IdSpace,
@@ -24,7 +24,8 @@ pub(crate) struct Devices {
 }
 
 impl Devices {
-    /// Resolves the brokers, and makes room for the connections and `more` of another kind.
+    /// Resolves the broker addresses and raises the open file limit. Fails if the limit is too low for the devices plus
+    /// `more` other connections.
     pub(crate) async fn new(
         targets: &[String],
         arguments: &DeviceArguments,
@@ -34,7 +35,8 @@ impl Devices {
         let connections = ids.count() + more;
         if let Some(limit) = open_files::raise_limit().filter(|limit| *limit < connections + OTHER_FILES) {
             return Err(Failure::new(format!(
-                "{connections} connections are more than the {limit} open files allowed (ulimit -n)"
+                "{connections} connections need more than the limit of {limit} open files; raise it with \
+                 ulimit -n"
             )));
         }
         let mut resolved = Vec::with_capacity(targets.len());
@@ -57,7 +59,7 @@ impl Devices {
         &self.ids
     }
 
-    /// Connects one of them, always over the same broker and from the same address.
+    /// Connects the device with this number. A device always uses the same broker and source address.
     pub(crate) async fn connect(&self, number: u64) -> Result<MqttConnection, ConnectError> {
         let target = self.targets[number as usize % self.targets.len()];
         let client_id = self.ids.id(number);

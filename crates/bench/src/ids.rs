@@ -1,10 +1,10 @@
-//! The client ids of a measurement: a prefix and a number.
+//! Generates the client ids of a benchmark. Each id is a prefix followed by a number.
 
 use super::arguments::IdArguments;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rollcall_client::http::encode_segment;
 
-/// A row of ids, made without allocating.
+/// A range of consecutive client ids, which are formatted on demand rather than stored.
 #[derive(Clone, Debug)]
 pub(crate) struct IdSpace {
     prefix: String,
@@ -28,31 +28,29 @@ impl IdSpace {
         }
     }
 
-    /// How many ids there are.
     pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
-    /// The id at a place, counted from 0.
+    /// Returns the id at a zero-based index.
     pub(crate) fn id(&self, place: u64) -> String {
         let mut id = Vec::with_capacity(self.prefix.len() + self.digits);
         self.push_raw(place, &mut id);
         String::from_utf8_lossy(&id).into_owned()
     }
 
-    /// URL-encoded.
+    /// Appends the URL-encoded id.
     pub(crate) fn push_in_path(&self, place: u64, into: &mut Vec<u8>) {
         into.extend_from_slice(self.prefix_in_path.as_bytes());
         self.push_number(place, into);
     }
 
-    /// As JSON writes it inside quotes.
+    /// Appends the JSON-escaped id, without quotes.
     pub(crate) fn push_in_json(&self, place: u64, into: &mut Vec<u8>) {
         into.extend_from_slice(self.prefix_in_json.as_bytes());
         self.push_number(place, into);
     }
 
-    /// In Base64.
     pub(crate) fn push_base64(&self, place: u64, into: &mut Vec<u8>) {
         let mut raw = Vec::with_capacity(self.prefix.len() + self.digits);
         self.push_raw(place, &mut raw);
@@ -69,9 +67,9 @@ impl IdSpace {
     }
 }
 
-/// A number in decimal, filled up with zeros to at least so many digits.
+/// Appends `number` in decimal, padded with zeros to at least `digits` digits.
 pub(crate) fn push_decimal(number: u64, digits: usize, into: &mut Vec<u8>) {
-    // 20 digits are the longest number there is.
+    // A `u64` has at most 20 decimal digits.
     let mut reversed = [b'0'; 20];
     let mut used = 0;
     let mut rest = number;

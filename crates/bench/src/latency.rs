@@ -1,18 +1,18 @@
-//! Latencies in an HDR histogram, and their summary.
+//! Records latencies in an HDR histogram and summarizes them as percentiles.
 
 use hdrhistogram::Histogram;
 use rollcall_terminal::failure::Failure;
 use serde::Serialize;
 use std::time::Duration;
 
-/// Longest latency that keeps its value; longer ones count as this.
+/// Longer latencies are clamped to this value.
 const LONGEST: Duration = Duration::from_secs(3_600);
 
-/// Recorded in nanoseconds with three significant digits.
+/// A latency histogram in nanoseconds, with three significant digits.
 #[derive(Clone, Debug)]
 pub(crate) struct Latencies(Histogram<u64>);
 
-/// What is reported, in microseconds.
+/// Latency statistics for a report, in microseconds.
 #[derive(Clone, Debug, Serialize, PartialEq)]
 pub(crate) struct LatencySummary {
     pub(crate) count: u64,
@@ -29,7 +29,7 @@ impl Latencies {
     pub(crate) fn new() -> Result<Latencies, Failure> {
         Histogram::new_with_bounds(1, LONGEST.as_nanos() as u64, 3)
             .map(Latencies)
-            .map_err(|error| Failure::new(format!("cannot make a histogram: {error}")))
+            .map_err(|error| Failure::new(format!("cannot create a histogram: {error}")))
     }
 
     pub(crate) fn record(&mut self, latency: Duration) {
@@ -37,7 +37,7 @@ impl Latencies {
         self.0.saturating_record(nanoseconds.max(1));
     }
 
-    /// Takes in what another one has; both have the same bounds.
+    /// Adds the samples of another histogram, which has the same bounds.
     pub(crate) fn add(&mut self, other: &Latencies) {
         for value in other.0.iter_recorded() {
             self.0.saturating_record_n(value.value_iterated_to(), value.count_at_value());
@@ -61,7 +61,7 @@ impl Latencies {
 }
 
 impl LatencySummary {
-    /// One line for people, in milliseconds.
+    /// Formats the percentiles as one human-readable line, in milliseconds.
     pub(crate) fn line(&self) -> String {
         let ms = |us: f64| format!("{:.3}", us / 1_000.0);
         format!(
@@ -75,7 +75,7 @@ impl LatencySummary {
     }
 }
 
-/// To a thousandth: finer digits are noise and make reports hard to compare.
+/// Rounds to three decimal places. Further digits are noise and make reports hard to compare.
 pub(crate) fn round(value: f64) -> f64 {
     (value * 1_000.0).round() / 1_000.0
 }

@@ -1,9 +1,9 @@
-//! `rollcall bench`: a load generator that is cheap on processor time, for any MQTT broker and any status URL, so that
-//! Rollcall and its peers are measured with the same tool.
+//! `rollcall bench`: a load generator with low CPU overhead. It works with any MQTT broker and any status URL, so
+//! Rollcall and other brokers can be measured with the same tool.
 //!
-//! Latencies go into HDR histograms with three significant digits. With a fixed rate they count from the moment each
-//! operation was due, not from the moment a free connection got round to it: a stall of the server is then seen by all
-//! that had to wait for it.
+//! Latencies are recorded in HDR histograms with three significant digits. At a fixed rate, latency counts from an
+//! operation's scheduled time, not from when it was sent. This avoids coordinated omission: a server stall shows in
+//! every operation that it delayed.
 
 #![forbid(unsafe_code)]
 

@@ -1,7 +1,7 @@
-//! A fixed rate: the moment at which each operation is due, and a timer that wakes at that moment.
+//! Paces operations at a fixed rate: a schedule of start times, and a precise timer to wait for them.
 //!
-//! Tokio's timers count in milliseconds, which is ten times the latency to be measured; `timerfd` wakes to the
-//! microsecond and costs nothing in between.
+//! Tokio's timers have a resolution of one millisecond, ten times the latency being measured. A `timerfd` has
+//! microsecond precision and needs no busy-waiting.
 
 use rollcall_terminal::failure::Failure;
 use rustix::{
@@ -16,12 +16,12 @@ use std::{
 };
 use tokio::io::unix::AsyncFd;
 
-/// When each operation is due.
+/// The scheduled start times of operations at a fixed rate.
 #[derive(Debug)]
 pub(crate) struct Schedule {
     begin: Instant,
     per_second: NonZeroU32,
-    /// Others that share the rate, this one included.
+    /// Number of schedules that divide the rate equally, including this one.
     sharers: u32,
     next: AtomicU64,
 }
@@ -31,17 +31,17 @@ impl Schedule {
         Schedule::shared(begin, per_second, 1)
     }
 
-    /// An equal share of the rate.
+    /// Creates a schedule that runs at `per_second / sharers` operations per second.
     pub(crate) fn shared(begin: Instant, per_second: NonZeroU32, sharers: u32) -> Schedule {
         Schedule { begin, per_second, sharers, next: AtomicU64::new(0) }
     }
 
-    /// When the next operation is due; nobody else gets the same one.
+    /// Takes the next slot and returns its scheduled time. Each slot goes to exactly one caller.
     pub(crate) fn take(&self) -> Instant {
         self.due(self.next.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// The operations due before `end` that nobody took.
+    /// Returns the scheduled times before `end` that no caller has taken.
     pub(crate) fn untaken(&self, end: Instant) -> impl Iterator<Item = Instant> {
         (self.next.load(Ordering::Relaxed)..).map(|number| self.due(number)).take_while(move |due| *due < end)
     }
@@ -53,19 +53,22 @@ impl Schedule {
     }
 }
 
-/// Wakes at a moment, to the microsecond.
+/// A timer with microsecond precision.
 pub(crate) struct PreciseTimer(AsyncFd<OwnedFd>);
 
 impl PreciseTimer {
     pub(crate) fn new() -> Result<PreciseTimer, Failure> {
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)
-            .map_err(|error| Failure::io("cannot make a timer", &error.into()))?;
-        #[expect(deprecated, reason = "its successor is an unsafe function; an OwnedFd fulfils all that one asks for")]
+            .map_err(|error| Failure::io("cannot create a timer", &error.into()))?;
+        #[expect(
+            deprecated,
+            reason = "the replacement is an unsafe function; an OwnedFd meets all of its requirements"
+        )]
         let watched = AsyncFd::new(timer);
-        watched.map(PreciseTimer).map_err(|error| Failure::io("cannot watch a timer", &error))
+        watched.map(PreciseTimer).map_err(|error| Failure::io("cannot poll a timer", &error))
     }
 
-    /// Returns at once where the moment has passed.
+    /// Sleeps until `moment`. Returns immediately if it is in the past.
     pub(crate) async fn sleep_until(&self, moment: Instant) -> Result<(), Failure> {
         let Some(left) = moment.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) else {
             return Ok(());
@@ -76,7 +79,7 @@ impl PreciseTimer {
         timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &once)
             .map_err(|error| Failure::io("cannot set a timer", &error.into()))?;
         loop {
-            let mut ready = self.0.readable().await.map_err(|error| Failure::io("cannot watch a timer", &error))?;
+            let mut ready = self.0.readable().await.map_err(|error| Failure::io("cannot poll a timer", &error))?;
             let mut expirations = [0_u8; 8];
             match rustix::io::read(&self.0, &mut expirations) {
                 Ok(_) => return Ok(()),

@@ -1,20 +1,20 @@
-//! What a process has used, as Linux reports it: processor time from `/proc/PID/stat`, resident memory from
+//! Reads the resource usage of Linux processes: CPU time from `/proc/PID/stat` and resident memory from
 //! `/proc/PID/smaps_rollup`.
 
 use rollcall_terminal::failure::Failure;
 use std::{fs, ops::Sub};
 
-/// Processor time and resident memory at one moment, or, as a difference, over a while.
+/// A sample of CPU time and resident memory, or the difference between two samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
-    /// User and system time, in microseconds. Linux counts in hundredths of a second.
+    /// User and system time, in microseconds. Linux measures it with a resolution of 10 ms.
     pub(crate) cpu_us: u64,
-    /// Resident memory, in bytes; as a difference it can shrink.
+    /// Resident memory, in bytes. The difference between two samples can be negative.
     pub(crate) rss_bytes: i64,
 }
 
 impl Usage {
-    /// The sum over processes.
+    /// Returns the total usage of the given processes.
     pub(crate) fn of(pids: &[u32]) -> Result<Usage, Failure> {
         let mut sum = Usage::default();
         for pid in pids {
@@ -22,7 +22,7 @@ impl Usage {
                 let path = format!("/proc/{pid}/{name}");
                 fs::read_to_string(&path).map_err(|error| Failure::io(format!("cannot read {path}"), &error))
             };
-            let malformed = |name: &str| Failure::new(format!("/proc/{pid}/{name} is not as expected"));
+            let malformed = |name: &str| Failure::new(format!("/proc/{pid}/{name} has an unexpected format"));
             let ticks = ticks(&read("stat")?).ok_or_else(|| malformed("stat"))?;
             sum.cpu_us += ticks.saturating_mul(1_000_000) / rustix::param::clock_ticks_per_second().max(1);
             sum.rss_bytes += rss_bytes(&read("smaps_rollup")?).ok_or_else(|| malformed("smaps_rollup"))?;
@@ -30,7 +30,7 @@ impl Usage {
         Ok(sum)
     }
 
-    /// Processor time of this process, in microseconds; 0 where it cannot be read.
+    /// Returns the CPU time of this process in microseconds, or 0 if it cannot be read.
     pub(crate) fn own_cpu_us() -> u64 {
         Usage::of(&[std::process::id()]).map_or(0, |usage| usage.cpu_us)
     }
@@ -44,8 +44,8 @@ impl Sub for Usage {
     }
 }
 
-/// User and system time in clock ticks: fields 14 and 15 (proc_pid_stat(5)), counted behind the name, which may hold
-/// spaces and parentheses.
+/// Returns user plus system time in clock ticks: fields 14 and 15 in proc_pid_stat(5). Fields are counted from the end
+/// of the process name, which may contain spaces and parentheses.
 fn ticks(stat: &str) -> Option<u64> {
     let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_ascii_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;

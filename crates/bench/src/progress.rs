@@ -1,12 +1,12 @@
-//! A progress bar on a terminal; nothing elsewhere.
+//! A progress bar that is shown only on a terminal.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::time::Duration;
 
-/// How often the bar moves: often enough to look alive, rarely enough to cost nothing.
+/// Time between updates of the progress bar; long enough that drawing does not affect the measurement.
 pub(crate) const EVERY: Duration = Duration::from_millis(200);
 
-/// A bar over so many units, on standard error.
+/// Creates a progress bar for `total` units on standard error.
 pub(crate) fn bar(total: u64, unit: &str) -> ProgressBar {
     let template = format!("{{bar:40}} {{pos}}/{{len}} {unit}  {{msg}}");
     let style = ProgressStyle::with_template(&template).unwrap_or_else(|_| ProgressStyle::default_bar());

@@ -1,5 +1,5 @@
-//! The requests of a status measurement, as bytes ready to send: what never changes is written once, the id goes into
-//! its places.
+//! Builds the raw HTTP requests for status queries. The constant parts are encoded once, and only the client id is
+//! inserted per request.
 
 use super::{
     arguments::Method,
@@ -11,7 +11,7 @@ use rollcall_terminal::failure::Failure;
 const ID: &str = "{id}";
 const ID_BASE64: &str = "{id_base64}";
 
-/// What a request is made from.
+/// The inputs of a request template. `path` and `body` may contain id placeholders.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted<'a> {
     pub(crate) method: Method,
@@ -20,11 +20,11 @@ pub(crate) struct Wanted<'a> {
     pub(crate) authorization: Option<&'a str>,
 }
 
-/// Writes requests for one server.
+/// A pre-encoded HTTP request for one server, with placeholders for the client id.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestTemplate {
     before_length: Vec<Part>,
-    /// Present where a body is sent: the lines behind the length, then the body.
+    /// For a request with a body: the header bytes after the `Content-Length` value, and the body's parts.
     body: Option<(Vec<u8>, Vec<Part>)>,
 }
 
@@ -34,15 +34,14 @@ enum Part {
     IdInPath,
     IdInJson,
     IdBase64,
-    /// So many ids in JSON, from one on, with commas between.
+    /// This many consecutive ids as comma-separated JSON strings.
     ManyInJson(u16),
 }
 
-/// Where batches are asked.
 const BATCH_PATH: &str = "/client-ids/status";
 
 impl RequestTemplate {
-    /// A batch of so many ids.
+    /// Creates a template for a batch status query with `ids` client ids.
     pub(crate) fn batch(url: &PlainUrl, ids: u16, authorization: Option<&str>) -> Result<RequestTemplate, Failure> {
         let wanted = Wanted { method: Method::Post, path: BATCH_PATH, body: Some("{\"client_ids\":["), authorization };
         let mut template = RequestTemplate::new(url, wanted)?;
@@ -55,7 +54,9 @@ impl RequestTemplate {
     pub(crate) fn new(url: &PlainUrl, wanted: Wanted<'_>) -> Result<RequestTemplate, Failure> {
         let path = wanted.path;
         if !path.starts_with('/') || path.contains(|c: char| c.is_ascii_whitespace() || c.is_control()) {
-            return Err(Failure::new(format!("--path-template must begin with / and hold no spaces, not {path:?}")));
+            return Err(Failure::new(format!(
+                "--path-template must start with / and contain no whitespace or control characters: {path:?}"
+            )));
         }
         let method = match wanted.method {
             Method::Get => "GET",
@@ -77,7 +78,8 @@ impl RequestTemplate {
         Ok(RequestTemplate { before_length, body })
     }
 
-    /// Writes the request about one id into `request`, whose content goes; `scratch` is for the body.
+    /// Replaces the contents of `request` with the request for the id at index `place`. `scratch` is a reusable buffer
+    /// for the body.
     pub(crate) fn write(&self, ids: &IdSpace, place: u64, request: &mut Vec<u8>, scratch: &mut Vec<u8>) {
         request.clear();
         push_parts(&self.before_length, ids, place, request);
@@ -91,7 +93,7 @@ impl RequestTemplate {
     }
 }
 
-/// Fixed text and the places of the id in it.
+/// Splits a template into fixed text and id placeholders. `plain` is the part that replaces `{id}`.
 fn split(template: &str, plain: &Part) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut rest = template;

@@ -1,9 +1,10 @@
-//! The threads of the load generator. One by default, so that it takes at most one core from the servers beside it.
+//! The load generator's Tokio runtime. It has one thread by default, so it takes at most one core from servers on the
+//! same machine.
 
 use rollcall_terminal::failure::Failure;
 use std::future::Future;
 
-/// Runs a measurement.
+/// Runs a benchmark to completion on a new runtime.
 pub(crate) fn run<T>(threads: u16, measurement: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),

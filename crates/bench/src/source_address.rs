@@ -1,14 +1,14 @@
-//! Where connections to loopback come from. Beyond some 10 000 connections between two addresses the kernel's search
-//! for a free port slows the client down, and the figures would be the client's.
+//! Chooses source addresses for loopback connections. Above about 10 000 connections between two addresses, the
+//! kernel's search for a free port slows the client down, and the benchmark would measure the client instead of the
+//! broker.
 
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Connections from one address.
 const PER_ADDRESS: u64 = 2_000;
-/// Addresses used, 127.1.0.1 to 127.1.249.250; then they come round again.
+/// Number of source addresses, from 127.1.0.1 to 127.1.249.250. They are reused in a cycle.
 const ADDRESSES: u64 = 250 * 250;
 
-/// The source of the connection with this number, where the target is in 127.0.0.0/8; elsewhere the system chooses.
+/// Returns the source address for connection `number` if the target is in 127.0.0.0/8. `None` lets the kernel choose.
 pub(crate) fn source_of(number: u64, target: IpAddr) -> Option<IpAddr> {
     let IpAddr::V4(target) = target else { return None };
     if !target.is_loopback() {

@@ -1,4 +1,4 @@
-//! `rollcall bench status`: random clients' status, asked over HTTP/1.1, in a closed loop or at a fixed rate.
+//! `rollcall bench status`: queries the status of random clients over HTTP/1.1, in a closed loop or at a fixed rate.
 
 use super::{
     arguments::BenchStatusArguments,
@@ -27,12 +27,11 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep, sleep_until},
 };
 
-/// Wait before a connection that was refused is tried again, so that an absent server is not a busy loop.
+/// Delay after a failed connect, so that an unreachable server does not cause a busy loop.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(10);
-/// Files the process needs beside its connections.
+/// File descriptors that the process needs in addition to its connections.
 const OTHER_FILES: u64 = 64;
 
-/// What is reported.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     bench: &'static str,
@@ -46,14 +45,14 @@ pub(crate) struct Report {
     duration_s: u32,
     pub(crate) answers: u64,
     pub(crate) answers_per_s: f64,
-    /// Ids in one question; 1 where no batches are asked.
+    /// Client ids per request; 1 without `--batch`.
     batch: u16,
-    /// Ids answered, per second: those that some 200 spoke of.
+    /// Client ids per second that were answered with HTTP 200.
     pub(crate) ids_per_s: f64,
     pub(crate) codes: BTreeMap<u16, u64>,
     pub(crate) bodies: BTreeMap<&'static str, u64>,
     pub(crate) errors: BTreeMap<&'static str, u64>,
-    /// Questions of a fixed rate that were due and never sent, because every connection was waiting.
+    /// Queries that were scheduled at a fixed rate but never sent, because all connections were busy.
     pub(crate) not_started: u64,
     reconnects: u64,
     pub(crate) latency: LatencySummary,
@@ -66,7 +65,7 @@ pub(crate) fn run(arguments: &BenchStatusArguments) -> Result<(), Failure> {
     let report = runtime::run(arguments.measured.threads, measure(arguments))?;
     report::show(&report, arguments.measured.json, Report::text)?;
     match report.answers {
-        0 => Err(Failure::new(format!("no answer came; errors: {:?}", report.errors))),
+        0 => Err(Failure::new(format!("no response was received; errors: {:?}", report.errors))),
         _ => Ok(()),
     }
 }
@@ -89,17 +88,16 @@ struct Shared {
 
 impl Shared {
     fn tally(&self) -> MutexGuard<'_, Tally> {
-        // A count is whole after every step, whatever happened to the task that took it.
+        // The counters stay valid even if a task panicked while it held the lock.
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Runs the whole measurement.
 pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, Failure> {
     let connections = arguments.connections;
     if open_files::raise_limit().is_some_and(|limit| limit < u64::from(connections) * 2 + OTHER_FILES) {
         return Err(Failure::new(format!(
-            "{connections} connections are more than the open files allowed (ulimit -n)"
+            "{connections} connections need more open files than the limit allows; raise it with ulimit -n"
         )));
     }
     let authorization = if arguments.no_auth { None } else { arguments.account.authorization()? };
@@ -141,10 +139,11 @@ pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
     show_progress(&shared, arguments.duration_s).await;
     let (own, servers) = (Usage::own_cpu_us() - own_before, Usage::of(pids)? - servers_before);
     while let Some(ended) = tasks.join_next().await {
-        ended.map_err(|error| Failure::new(format!("a connection's task failed: {error}")))??;
+        ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??;
     }
     let mut tally = shared.tally();
-    // What was due and not even sent waited at least until now; leaving it out would hide the worst of a stall.
+    // A scheduled query that was never sent waited at least until the end. Omitting it would hide the worst part of a
+    // stall.
     let mut not_started = 0;
     for due in shared.schedule.iter().flat_map(|schedule| schedule.untaken(end)) {
         if due >= measured_from {
@@ -191,14 +190,14 @@ async fn show_progress(shared: &Shared, duration_s: u32) {
                 let passed = shared.measured_from.elapsed();
                 let answers = shared.tally().answers();
                 bar.set_position(passed.as_secs());
-                bar.set_message(format!("{:.0} answers/s", answers as f64 / passed.as_secs_f64().max(0.001)));
+                bar.set_message(format!("{:.0} responses/s", answers as f64 / passed.as_secs_f64().max(0.001)));
             }
         }
     }
     bar.finish_and_clear();
 }
 
-/// One connection: asks, waits for the answer, asks again.
+/// Sends queries on one connection, one at a time, until the measurement ends.
 async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failure> {
     let target = &shared.targets[number as usize % shared.targets.len()];
     let timer = shared.schedule.as_ref().map(|_| PreciseTimer::new()).transpose()?;
@@ -228,7 +227,7 @@ async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failur
         let place = random.random_range(0..shared.ids.count());
         target.template.write(&shared.ids, place, &mut request, &mut scratch);
         if shared.schedule.is_none() {
-            // Nobody waits while a thousand ids are written down.
+            // Restart the clock: building a request with up to 1000 ids must not count as latency.
             now = Instant::now();
             due = now;
         }
@@ -245,7 +244,7 @@ async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failur
                 }
             };
             let response = link.exchange(&request, deadline).await?;
-            // What is done with the answer here is no part of its latency.
+            // Take the time before parsing, so that parsing does not count as latency.
             let arrived = Instant::now();
             let said = match shared.in_batches {
                 true => Said::counts_in_batch(response.body),
@@ -255,7 +254,8 @@ async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failur
         }
         .await;
         now = Instant::now();
-        // A closed loop ends on time; what a fixed rate began is part of it, however late its answer.
+        // A closed loop ignores responses after the end. At a fixed rate every scheduled query counts, however late its
+        // response.
         let counts = due >= shared.measured_from && (now <= shared.end || shared.schedule.is_some());
         match outcome {
             Ok((status, said, arrived)) if counts => shared.tally().answered(status, said, arrived - due),
@@ -276,7 +276,7 @@ async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failur
 impl Report {
     fn text(&self) -> String {
         let mut text = format!(
-            "{} answers in {} s: {:.0}/s over {} connections ({})\nlatency  {}\n",
+            "{} responses in {} s: {:.0}/s over {} connections ({})\nlatency  {}\n",
             self.answers,
             self.duration_s,
             self.answers_per_s,
@@ -293,11 +293,11 @@ impl Report {
             text.push_str(&format!("errors   {}\n", counts(&self.errors)));
         }
         if self.not_started > 0 {
-            text.push_str(&format!("late     {} were due and never sent\n", self.not_started));
+            text.push_str(&format!("late     {} scheduled queries were never sent\n", self.not_started));
         }
-        text.push_str(&format!("client   {:.2} us of processor time an answer\n", self.client_cpu_us_per_answer));
+        text.push_str(&format!("client   {:.2} us of CPU time per response\n", self.client_cpu_us_per_answer));
         if let Some(cpu_us) = self.server_cpu_us_per_answer {
-            text.push_str(&format!("servers  {cpu_us:.2} us of processor time an answer\n"));
+            text.push_str(&format!("servers  {cpu_us:.2} us of CPU time per response\n"));
         }
         text
     }

@@ -1,14 +1,14 @@
-//! What a status measurement counts.
+//! Counts the responses, errors and latencies of `rollcall bench status`.
 
 use super::latency::Latencies;
 use rollcall_client::http::ExchangeError;
 use rollcall_terminal::failure::Failure;
 use std::{collections::BTreeMap, time::Duration};
 
-/// Bodies longer than this are not searched for an answer.
+/// Longer response bodies are not searched for `true` or `false`.
 const ANSWER_BYTES_MAX: usize = 256;
 
-/// What a body says.
+/// The online status found in a response body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Said {
     True,
@@ -17,7 +17,7 @@ pub(crate) enum Said {
 }
 
 impl Said {
-    /// Reads `true`, `{"online":true}` and the like.
+    /// Searches the body for `true` or `false`, so that both `true` and `{"online":true}` are recognized.
     pub(crate) fn by(body: &[u8]) -> Said {
         let holds = |word: &[u8]| body.windows(word.len()).any(|window| window == word);
         if body.len() > ANSWER_BYTES_MAX {
@@ -31,14 +31,14 @@ impl Said {
         }
     }
 
-    /// As counts of true, false and other.
+    /// Returns this status as `[true, false, other]` counts.
     pub(crate) fn counts(self) -> [u64; 3] {
         let mut counts = [0; 3];
         counts[self as usize] = 1;
         counts
     }
 
-    /// What the body of a batch says of its ids, as such counts.
+    /// Returns the `[true, false, other]` counts for the ids in a batch response.
     pub(crate) fn counts_in_batch(body: &[u8]) -> [u64; 3] {
         let count = |wanted: &[u8]| body.windows(wanted.len()).filter(|window| *window == wanted).count() as u64;
         match [count(b"\"online\":true"), count(b"\"online\":false"), 0] {
@@ -56,16 +56,16 @@ impl Said {
     }
 }
 
-/// Counts and latencies of the measured time; the warm-up is not in it.
+/// Counts and latencies for the measurement period, excluding the warm-up.
 #[derive(Debug)]
 pub(crate) struct Tally {
     pub(crate) latencies: Latencies,
     pub(crate) codes: BTreeMap<u16, u64>,
     said: [u64; 3],
     pub(crate) errors: BTreeMap<&'static str, u64>,
-    /// Connections opened after the first of each.
+    /// Number of times that a connection had to be reopened.
     pub(crate) reconnects: u64,
-    /// Due in time, but taken too late to be sent.
+    /// Queries that were scheduled before the end, but for which no connection became free in time.
     pub(crate) not_started: u64,
 }
 
@@ -81,7 +81,7 @@ impl Tally {
         })
     }
 
-    /// One answer; `said` are counts of true, false and other.
+    /// Records one response. `said` holds its `[true, false, other]` counts.
     pub(crate) fn answered(&mut self, status: u16, said: [u64; 3], latency: Duration) {
         self.latencies.record(latency);
         *self.codes.entry(status).or_default() += 1;
@@ -94,12 +94,12 @@ impl Tally {
         *self.errors.entry(error.name()).or_default() += 1;
     }
 
-    /// Complete answers, whatever they said.
+    /// Returns the number of complete responses, with any HTTP status.
     pub(crate) fn answers(&self) -> u64 {
         self.codes.values().sum()
     }
 
-    /// What the 200 answers said.
+    /// Returns how many ids were reported as `true`, `false` or `other` in HTTP 200 responses.
     pub(crate) fn bodies(&self) -> BTreeMap<&'static str, u64> {
         [Said::True, Said::False, Said::Other].into_iter().map(|said| (said.name(), self.said[said as usize])).collect()
     }

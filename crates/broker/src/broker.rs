@@ -1,4 +1,4 @@
-//! Builds the components of the broker and connects them.
+//! Creates the broker's components and wires them together.
 
 use crate::{
     access::AccessEnforcer,
@@ -14,7 +14,7 @@ use crate::{
     drain::Drainer,
     events::Events,
     handover::Handover,
-    inbox_tasks::{maintenance::InboxMaintenance, reader::InboxReader, shared_lag::SharedLag},
+    inbox_tasks::{maintenance::GroupMaintainer, reader::InboxReader, shared_lag::SharedLag},
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
     metrics::Metrics,
@@ -34,7 +34,7 @@ use rollcall_contracts::LeaseGate;
 use std::{fmt, sync::Arc};
 use tokio_util::task::TaskTracker;
 
-/// The broker of one node. It has no logic of its own: callers use the component for their job.
+/// The components of one node's broker. This type has no logic of its own: callers use the components directly.
 pub struct Broker {
     pub lease: Arc<dyn LeaseGate>,
     pub sockets: Arc<Sockets>,
@@ -64,7 +64,7 @@ pub struct Broker {
     pub drainer: Arc<Drainer>,
     pub reconciler: Arc<Reconciler>,
     inbox_reader: Arc<InboxReader>,
-    inbox_maintenance: Arc<InboxMaintenance>,
+    inbox_maintenance: Arc<GroupMaintainer>,
 }
 
 impl Broker {
@@ -126,7 +126,7 @@ impl Broker {
         let subscriber =
             SubscribeHandler::new(&resources, &session_events, &inboxes, &limits, &sessions, &access, &share_cleanup);
         let inbox_reader = InboxReader::new(&resources, &inboxes, &delivery, &sessions);
-        let inbox_maintenance = InboxMaintenance::new(&resources, &session_events, &inboxes, &shared);
+        let inbox_maintenance = GroupMaintainer::new(&resources, &session_events, &inboxes, &shared);
         let shared_lag = SharedLag::new(&resources, &inboxes);
         let handover = Handover::new(&resources, &inboxes, &limits, &shared, &sessions, &claims, event_progress);
         let authorizer = ConnectAuthorizer::new(&resources, &limits, authenticators);
@@ -192,7 +192,8 @@ impl Broker {
         })
     }
 
-    /// Reads the inboxes of this node's connections and maintains the groups that it leads, for as long as it is polled.
+    /// Runs the inbox readers of this node's connections and the maintenance of the inbox groups that this node leads,
+    /// until the future is dropped.
     pub async fn serve_inboxes(self: Arc<Self>) {
         let _readers = self.inbox_reader.spawn_readers();
         self.inbox_maintenance.keep_up_inboxes().await;

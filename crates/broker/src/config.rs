@@ -4,41 +4,43 @@ use rollcall_routing::Strategy;
 use rollcall_session::QueueLimits;
 use rollcall_types::QueuePolicy;
 
-/// Settings of the broker. 0 switches a limit off where the field says so.
+/// Settings of the broker. A value of 0 disables a limit only where the field says so.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokerConfig {
-    /// This node's name in events.
+    /// The node name that appears in events.
     pub node_name: String,
-    /// Messages waiting for one client; beyond it QoS 0 messages are dropped first, then `queue_policy` applies.
+    /// Maximum queued messages per client. Above it, QoS 0 messages are dropped first, then `queue_policy` applies.
     pub client_queue_messages: usize,
-    /// Bytes of the messages waiting for one client; the same happens beyond it.
+    /// Maximum queued bytes per client, enforced like `client_queue_messages`.
     pub client_queue_bytes: usize,
-    /// What happens to a message for a full queue.
+    /// Decides how a full queue handles a new message.
     pub queue_policy: QueuePolicy,
-    /// Bytes of all messages that wait on this node for clients that are away or slow; beyond it the same happens.
+    /// Maximum total bytes queued on this node for offline or slow clients, enforced like `client_queue_messages`.
     pub queue_memory_bytes: usize,
-    /// Messages one client publishes in a second; 0 = off.
+    /// Maximum publish rate per client; 0 means no limit.
     pub client_messages_per_second: u32,
-    /// Subscriptions of one client; 0 = off.
+    /// Maximum subscriptions per client; 0 means no limit.
     pub client_filters: usize,
-    /// How one of this node's members of a shared subscription is chosen.
+    /// Selects which local member of a shared subscription receives a message.
     pub shared_strategy: Strategy,
-    /// A filter that is refused with 0x80, as outside test suites expect.
+    /// A filter that SUBSCRIBE always rejects with 0x80, because external conformance suites expect one.
     pub refused_filter: Option<&'static str>,
-    /// Connects of one client id per minute; 0 = off. Beyond it CONNACK 0x89.
+    /// Maximum connects per client id and minute; 0 means no limit. Further CONNECTs get CONNACK 0x89.
     pub client_connects_per_minute: u32,
-    /// Takeovers of one client id per minute, by connections of this node; 0 = off. Beyond it CONNACK 0x89, so that the
-    /// connection that holds the client id keeps it.
+    /// Maximum takeovers per client id and minute on this node; 0 means no limit. Further CONNECTs get CONNACK 0x89, so
+    /// the existing connection keeps the client id.
     pub client_takeovers_per_minute: u32,
-    /// CONNECTs of one client id that wait behind the one under way on this node; beyond it CONNACK 0x89.
+    /// Maximum CONNECTs per client id that queue behind the one in progress on this node. Further ones get CONNACK
+    /// 0x89.
     pub client_connects_waiting: usize,
-    /// CONNECTs of all clients under way on this node; beyond it CONNACK 0x89.
+    /// Maximum CONNECTs in progress on this node. Further ones get CONNACK 0x89.
     pub connects_waiting: usize,
-    /// From CONNECT to the committed claim, in milliseconds, turns and hand-over included; beyond it CONNACK 0x88.
+    /// Maximum time from CONNECT to the committed claim, including queueing and session handover. On timeout the client
+    /// gets CONNACK 0x88.
     pub connect_deadline_ms: u64,
-    /// How long sockets and claims may disagree before reconciliation acts, in milliseconds.
+    /// How long a mismatch between sockets and claims may last before reconciliation corrects it.
     pub reconcile_grace_ms: u64,
-    /// Waves in which a drain closes the connections.
+    /// Number of batches in which a drain closes the connections.
     pub drain_waves: u32,
 }
 

@@ -1,4 +1,4 @@
-//! What a broker is built from.
+//! The external services that a broker is constructed from.
 
 use crate::{
     connection::registry::{Ended, Registry},
@@ -12,42 +12,42 @@ use rollcall_session::Order;
 use rollcall_types::{ClientId, Epoch};
 use std::sync::Arc;
 
-/// What every broker needs.
+/// The required services of a broker.
 pub struct Dependencies {
-    /// Claims, releases and status.
+    /// Records claims and releases, and serves status queries.
     pub store: Arc<dyn PresenceStore>,
-    /// Whether this node may serve.
+    /// Reports whether this node may serve clients.
     pub lease: Arc<dyn LeaseGate>,
-    /// Credentials, permissions and quota.
+    /// Checks credentials, permissions and quota.
     pub admission: Arc<dyn Admission>,
-    /// Messages to other nodes.
+    /// Forwards messages to other nodes.
     pub peers: Arc<dyn PeerPublisher>,
-    /// Sessions without a connection. Those that it keeps are resumed.
+    /// Stores offline sessions so that their clients can resume them.
     pub sessions: Arc<dyn SessionStore>,
-    /// Empty at first.
+    /// The connection registry, which must be empty.
     pub connections: Connections,
 }
 
-/// What a broker can do without. A node gives it all of them.
+/// The optional services of a broker. A real node provides all of them.
 #[derive(Default)]
 pub struct Extensions {
     /// Announces subscriptions to the other nodes.
     pub routes: Option<Arc<dyn RouteBoard>>,
-    /// Keeps persistent sessions.
+    /// Stores persistent sessions.
     pub inboxes: Option<Arc<dyn InboxLog>>,
-    /// Keeps retained messages.
     pub retained: Option<Arc<dyn RetainedStore>>,
-    /// Reaches the connections of other nodes.
+    /// Sends requests to connections on other nodes.
     pub owners: Option<Arc<dyn OwnerLinks>>,
-    /// Reaches the sessions of other nodes.
+    /// Sends session requests to the brokers of other nodes.
     pub session_links: Option<Arc<dyn SessionLinks>>,
-    /// How far client events are delivered here.
+    /// Reports how far this node has delivered client events.
     pub event_progress: Option<Arc<dyn EventProgress>>,
-    /// The methods of enhanced authentication.
+    /// The supported MQTT 5 enhanced authentication methods.
     pub authenticators: Vec<Arc<dyn EnhancedAuthenticator>>,
 }
 
-/// The connections of a node. They exist before the broker, because the presence store ends them, too. Clones share them.
+/// A shared handle to the node's connection registry. It is created before the broker, because the presence store also
+/// needs it to close connections.
 #[derive(Clone)]
 pub struct Connections(pub(crate) Arc<Registry>);
 
@@ -63,7 +63,7 @@ impl ConnectionEnding for Connections {
         connection.claim_is_over();
         connection.order(match kind {
             EndingKind::Kicked if connection.epoch == epoch => Order::Kick,
-            // An earlier one was displaced by that of this epoch.
+            // A connection with an earlier epoch was taken over by the claim that just ended.
             EndingKind::Takeover | EndingKind::Kicked => Order::Takeover,
             EndingKind::NodeLost => Order::NodeLost,
         });

@@ -1,5 +1,5 @@
-//! A planned stop: close the clients in waves, release their claims, wait for both, and for the sessions that go along with
-//! their clients.
+//! Drains the node for a planned stop: disconnects the clients in waves, then waits until their claims are released and
+//! their sessions have moved to other nodes.
 
 use crate::{
     config::BrokerConfig,
@@ -15,25 +15,25 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
 
-/// The share of the budget in which the waves go out; the rest is for closing and releasing.
+/// Fraction of the drain's time budget used for the waves. The rest is for closing sockets and releasing claims.
 const WAVES_SHARE: f64 = 0.5;
-/// Longest wait behind the last wave for clients to finish their QoS 2 handshakes. An election fits in.
+/// Maximum wait after the last wave for clients to finish their QoS 2 handshakes. It is long enough for a Raft
+/// election.
 const HANDSHAKES_WITHIN: Duration = Duration::from_secs(2);
-/// The share of the budget that this wait may take.
+/// Maximum fraction of the time budget spent waiting for QoS 2 handshakes.
 const HANDSHAKES_SHARE: f64 = 0.2;
-/// The share of the budget by which sockets that did not close by themselves are dropped.
+/// Fraction of the time budget after which the remaining sockets are closed by force.
 const PATIENCE_SHARE: f64 = 0.8;
-/// So long those who had to go may take to come for their sessions at another node.
+/// Maximum wait for disconnected clients to reconnect to another node, which then fetches their sessions.
 const SESSIONS_FETCHED_WITHIN: Duration = Duration::from_millis(3000);
 
-/// What a drain came to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DrainReport {
-    /// Connections that were told to go.
+    /// Number of connections that the drain asked to close.
     pub notified: usize,
-    /// Sockets still open at the end.
+    /// Number of sockets still open when the drain ended.
     pub left: usize,
-    /// Every release was applied.
+    /// True if all claim releases were applied.
     pub released: bool,
 }
 
@@ -64,7 +64,7 @@ impl Drainer {
         })
     }
 
-    /// CONNECTs are let in again after a drain.
+    /// Accepts CONNECTs again after a drain.
     pub fn serve_again(&self) {
         self.session_tasks.reopen();
         self.publish_tasks.reopen();
@@ -72,17 +72,19 @@ impl Drainer {
         self.sockets.set_draining(false);
     }
 
-    /// Refuses new CONNECTs, closes all connections in waves, waits until no socket is open, every release is applied and the
-    /// clients have fetched their sessions, at most `budget`. The waves spread the clients' return over time. `order`
-    /// is [`Order::Shutdown`] for a stop (MQTT 5: DISCONNECT 0x8B), [`Order::Drained`] for a while (0x9C) and [`Order::Moved`]
-    /// for good (0x9D); `elsewhere` goes with it as Server Reference.
+    /// Rejects new CONNECTs and closes all connections in waves, which spreads the reconnects over time. Then waits
+    /// until all sockets are closed, all releases are applied and other nodes have fetched the sessions. Takes at most
+    /// `budget`.
+    ///
+    /// `order` is [`Order::Shutdown`] for a stop (MQTT 5 DISCONNECT 0x8B), [`Order::Drained`] for a temporary redirect
+    /// (0x9C) or [`Order::Moved`] for a permanent one (0x9D). The last argument is sent as the Server Reference.
     pub async fn drain(&self, budget: Duration, order: Order, elsewhere: Option<Arc<str>>) -> DrainReport {
         let start = Instant::now();
         *self.elsewhere.lock() = elsewhere;
         self.sockets.set_draining(true);
         self.sockets.close_pending();
         let mut connections = self.registry.connections();
-        // The oldest first.
+        // Close the oldest connections first.
         connections.sort_unstable_by_key(|connection| connection.number);
         let notified = connections.len();
         let waves = self.config.drain_waves.max(1);
@@ -102,11 +104,14 @@ impl Drainer {
         }
         let sessions = connections.into_iter().map(|connection| connection.session.clone()).collect();
         if timeout_at(start + budget.mul_f64(PATIENCE_SHARE), self.sockets.none_left()).await.is_err() {
-            tracing::warn!(left = self.sockets.count(), "connections did not close in time and are dropped");
+            tracing::warn!(
+                left = self.sockets.count(),
+                "drain timed out waiting for connections to close; closing them by force"
+            );
             self.close_all(DisconnectReason::NodeLost);
         }
         let closed = timeout_at(start + budget, self.sockets.none_left()).await.is_ok();
-        // Sessions that were on their way here: their claims are released behind them.
+        // Wait for session handovers to this node that are in progress, because their claims are released afterwards.
         self.session_tasks.close();
         let _ = timeout_at(start + budget, self.session_tasks.wait()).await;
         self.publish_tasks.close();
@@ -118,8 +123,8 @@ impl Drainer {
         DrainReport { notified, left: if closed { 0 } else { self.sockets.count() }, released }
     }
 
-    /// Ends every connection, claims or not. Sockets close as fast as their tasks run; see [`Drainer::all_closed`].
-    /// With [`DisconnectReason::NodeLost`] not a packet is sent, just the close.
+    /// Signals every connection to close, with or without a claim, and does not wait; see [`Drainer::all_closed`]. With
+    /// [`DisconnectReason::NodeLost`] the sockets close without a final packet.
     pub fn close_all(&self, reason: DisconnectReason) {
         let order = match reason {
             DisconnectReason::Kicked => Order::Kick,
@@ -134,12 +139,12 @@ impl Drainer {
         }
     }
 
-    /// Waits until no socket is open, at most `budget`. True when none was.
+    /// Waits until all sockets are closed. Returns false if `budget` elapses first.
     pub async fn all_closed(&self, budget: Duration) -> bool {
         tokio::time::timeout(budget, self.sockets.none_left()).await.is_ok()
     }
 
-    /// Where clients of a drain are pointed to; `None` when nobody else is known.
+    /// Returns the address that drained clients are redirected to, or `None` if no other node is known.
     #[must_use]
     pub fn elsewhere(&self) -> Option<Arc<str>> {
         self.elsewhere.lock().clone()

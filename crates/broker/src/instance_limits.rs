@@ -1,5 +1,5 @@
-//! This node's part of the instance's limits on what is there at a time: connections and subscriptions. Rates are
-//! admission's.
+//! This node's share of the instance-wide limits on concurrent connections and subscriptions. The `admission` crate
+//! enforces the rate limits.
 
 use crate::{
     connection::registry::Registry, inboxes::Inboxes, metrics::Metrics, resources::Resources,
@@ -11,16 +11,17 @@ use std::sync::{
     atomic::{AtomicU64, AtomicUsize, Ordering},
 };
 
-/// This node's share of the instance limits, and its usage. Lowering a share removes nothing.
+/// This node's share of the instance limits, and its usage. Lowering a share does not remove existing connections or
+/// subscriptions.
 pub struct InstanceLimits {
     metrics: Arc<Metrics>,
     registry: Arc<Registry>,
     subscriptions: Arc<Subscriptions>,
     inboxes: Arc<Inboxes>,
     most: OfCapacities<AtomicUsize>,
-    /// Requests so far, granted or not.
+    /// Running total of requested connections and subscriptions, including rejected ones.
     asked: OfCapacities<AtomicU64>,
-    /// Cached, because the gauge is set too often to scan every group.
+    /// Cached, because the gauge is updated too often to scan every inbox group each time.
     offline_subscriptions: AtomicUsize,
 }
 
@@ -44,22 +45,20 @@ impl InstanceLimits {
         }
     }
 
-    /// How many more are wanted, whether or not there is room.
+    /// Counts requested connections or subscriptions, whether or not they are granted.
     pub(crate) fn ask(&self, level: CapacityLimit, more: usize) {
         self.asked[level as usize].fetch_add(more as u64, Ordering::Relaxed);
     }
 
-    /// How many were asked for so far.
     fn asked(&self, level: CapacityLimit) -> u64 {
         self.asked[level as usize].load(Ordering::Relaxed)
     }
 
-    /// Connections with a claim on this node, at most.
+    /// Returns the maximum number of connections that may hold a claim on this node.
     pub(crate) fn connections_max(&self) -> usize {
         self.most[CapacityLimit::Connections as usize].load(Ordering::Relaxed)
     }
 
-    /// Subscriptions of this node's sessions, at most.
     fn subscriptions_max(&self) -> usize {
         self.most[CapacityLimit::Subscriptions as usize].load(Ordering::Relaxed)
     }
@@ -71,12 +70,14 @@ impl InstanceLimits {
             .set((self.subscriptions.count() + self.offline_subscriptions.load(Ordering::Relaxed)) as f64);
     }
 
-    /// Subscriptions of the sessions here, and of those that are away in the groups that this node leads.
+    /// Counts the subscriptions of local sessions plus those of offline sessions in the inbox groups that this node
+    /// leads.
     pub(crate) fn subscriptions_held(&self) -> usize {
         self.subscriptions.count() + self.inboxes.subscriptions_away()
     }
 
-    /// What this node's part of the instance's limit leaves for the sessions here.
+    /// Returns the subscription limit for local sessions: this node's share minus the offline subscriptions in the
+    /// inbox groups that it leads.
     pub(crate) fn subscriptions_here_max(&self) -> usize {
         match self.subscriptions_max() {
             usize::MAX => usize::MAX,
@@ -89,7 +90,7 @@ impl InstanceLimits {
         self.count_subscriptions();
     }
 
-    /// How many there are of a level on this node, and how many were asked for so far, taken or not.
+    /// Returns this node's current number of connections or subscriptions, and the total requested so far.
     #[must_use]
     pub fn instance_use(&self, level: CapacityLimit) -> (usize, u64) {
         let held = match level {

@@ -1,20 +1,21 @@
-//! The connections, sessions and messages of one node.
+//! Manages the connections, sessions and messages of one node.
 //!
-//! The broker runs the rules of `session` and `routing` against the traits of `contracts`, and never touches a socket. A listener
-//! passes a valid CONNECT to [`Connector::connect`] and gets a [`HeldClaim`] with its [`Connection`]. It writes only while
-//! [`Connection::may_send`] is true. At the end it closes the socket and then calls [`HeldClaim::release`], or, if the client
-//! sent DISCONNECT, calls [`HeldClaim::release_before_close`] first.
+//! The broker applies the logic of the `session` and `routing` crates through the traits in `contracts`, and does no
+//! socket I/O. A listener passes a valid CONNECT to [`Connector::connect`] and gets a [`HeldClaim`] with its
+//! [`Connection`]. The listener writes only while [`Connection::may_send`] is true. At the end it closes the socket and
+//! then calls [`HeldClaim::release`], or, if the client sent DISCONNECT, calls [`HeldClaim::release_before_close`]
+//! first.
 //!
-//! [`Broker`] only holds the components. Each owns its state, and a module uses only modules in earlier rows:
+//! [`Broker`] only holds the components. Each component owns its state, and a module uses only modules in earlier rows:
 //!
-//! | modules | job |
+//! | modules | responsibility |
 //! |---|---|
-//! | `client_session`, `connection`, `subscriptions`, `peers` | the state of sessions, connections and subscriptions |
-//! | `session_events`, `inboxes`, `instance_limits` | queues of events, access to the inbox groups, limits |
+//! | `client_session`, `connection`, `subscriptions`, `peers` | session, connection and subscription state; peer requests |
+//! | `session_events`, `inboxes`, `instance_limits` | the session event queue, access to the inbox groups, limits |
 //! | `delivery`, `sessions`, `retained` | delivery to queues, the session life cycle, retained messages |
-//! | `publish`, `wills`, `events`, `access`, `subscribe` | PUBLISH and SUBSCRIBE, and what builds on them |
-//! | `inbox_tasks`, `handover`, `connect` | inbox readers and maintenance, CONNECT |
-//! | `admin`, `drain`, `reconcile` | operator and peer requests, shutdown |
+//! | `publish`, `wills`, `events`, `access`, `subscribe` | PUBLISH, wills, client events, access changes, SUBSCRIBE |
+//! | `inbox_tasks`, `handover`, `connect` | inbox readers and maintenance, session handover, CONNECT |
+//! | `admin`, `drain`, `reconcile` | operator and peer requests, shutdown, reconciliation |
 //!
 //! Start reading at `connect/mod.rs` and `publish/mod.rs`.
 

@@ -1,40 +1,28 @@
-//! The metrics of the broker: names, meanings, and handles fetched once.
+//! The broker's metrics: names, descriptions and cached handles.
 //!
-//! Three different counts: `rollcall_connections` are open sockets, with or without CONNACK;
-//! `rollcall_connections_pending` those of them before CONNACK; `rollcall_sessions_online` claims held by a connection.
+//! `rollcall_connections` counts all open sockets, `rollcall_connections_pending` counts those that have not received a
+//! CONNACK, and `rollcall_sessions_online` counts the connections that hold a claim.
 
 use metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
 use rollcall_types::{DisconnectReason, QoS};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Open sockets of clients.
 const CONNECTIONS: &str = "rollcall_connections";
-/// Open sockets before CONNACK.
 const CONNECTIONS_PENDING: &str = "rollcall_connections_pending";
-/// Claims held by a connection of this node.
 const SESSIONS_ONLINE: &str = "rollcall_sessions_online";
-/// CONNECTs answered.
 const CONNECTS: &str = "rollcall_connects_total";
-/// Connections with a claim that ended.
 const DISCONNECTS: &str = "rollcall_disconnects_total";
-/// Messages from clients.
 const RECEIVED: &str = "rollcall_messages_received_total";
-/// Messages put in a client's queue to be sent.
 const SENT: &str = "rollcall_messages_sent_total";
-/// Messages not delivered.
 const DROPPED: &str = "rollcall_messages_dropped_total";
-/// Acknowledgements that wait for slow consumers of this node.
 const ACKNOWLEDGEMENTS_DELAYED: &str = "rollcall_acknowledgements_delayed_total";
-/// Sessions that nobody waits for any more.
 const SESSIONS_STUCK: &str = "rollcall_sessions_stuck_total";
-/// Subscriptions on this node.
 const SUBSCRIPTIONS: &str = "rollcall_subscriptions";
-/// Limits of clients that were reached, by the key of the limit; those of the instance are counted by admission.
+/// Counts hits of per-client limits, labelled with the limit's key. The `admission` crate counts instance limits.
 const LIMITED: &str = "rollcall_quota_limited_total";
-/// Sockets against records.
 const MISMATCH: &str = "rollcall_presence_mismatch";
 
-/// Registers the descriptions of the broker's metrics with the recorder in force.
+/// Registers the descriptions of the broker's metrics with the installed recorder.
 pub fn describe_metrics() {
     describe_gauge!(CONNECTIONS, Unit::Count, "open sockets of clients, before and after CONNACK");
     describe_gauge!(CONNECTIONS_PENDING, Unit::Count, "open sockets of clients before CONNACK");
@@ -73,34 +61,32 @@ pub fn describe_metrics() {
     describe_gauge!(MISMATCH, Unit::Count, "sockets without a record plus records without a socket on this node");
 }
 
-/// Why a message was dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DropReason {
-    /// The client's queue is full.
     QueueFull,
-    /// QoS 0, and the client of the session is away.
+    /// The message has QoS 0 and the client is offline.
     ClientAway,
-    /// It expired before it could be sent.
+    /// The message expired before it could be sent.
     Expired,
-    /// Over the instance's quota, or no grant.
+    /// The instance quota is exceeded, or this node has no quota grant.
     OverQuota,
-    /// The publisher may not.
+    /// The publisher lacks permission for the topic.
     NotAuthorized,
-    /// Larger than the client's Maximum Packet Size, or than MQTT can carry.
+    /// The message exceeds the client's Maximum Packet Size or the MQTT size limit.
     TooLarge,
-    /// A message for one client that is not connected.
+    /// The recipient of a point-to-point message is not connected.
     NoReceiver,
-    /// A message that could not be retained, or retained ones that could not be read for a new subscription.
+    /// The retained store could not store the message, or could not be read for a new subscription.
     RetainedUnavailable,
-    /// A message that was not retained since a limit is reached.
+    /// The message was not retained because a limit is reached.
     RetainedLimit,
-    /// A message of a shared subscription that no member could take.
+    /// No member of the shared subscription could accept the message.
     NoMember,
     /// The queue of session events is full.
     EventsFull,
 }
 
-/// Handles of everything that is counted often.
+/// Cached handles of the frequently updated metrics.
 pub(crate) struct Metrics {
     pub(crate) connections: Gauge,
     pub(crate) connections_pending: Gauge,
@@ -128,7 +114,7 @@ pub(crate) struct Metrics {
     pub(crate) totals: Totals,
 }
 
-/// Counts since the start.
+/// Message counts since the broker started.
 #[derive(Default)]
 pub(crate) struct Totals {
     pub(crate) received: AtomicU64,
@@ -173,13 +159,13 @@ impl Metrics {
         counter!(DISCONNECTS, "reason" => reason.name()).increment(1);
     }
 
-    /// A limit of a client was reached.
-    #[allow(clippy::unused_self)] // handles of what is rare are not kept, and need not be known elsewhere
+    /// Counts one hit of the limit named `kind`.
+    #[allow(clippy::unused_self)] // callers need not know that rarely used handles are not cached
     pub(crate) fn limited(&self, kind: &'static str) {
         counter!(LIMITED, "kind" => kind).increment(1);
     }
 
-    /// Messages began to wait for a client's acknowledgements.
+    /// Counts how often delivery stalled because a client's in-flight window was full.
     pub(crate) fn inflight_limited(&self, times: usize) {
         self.inflight.increment(u64::try_from(times).unwrap_or(0));
     }

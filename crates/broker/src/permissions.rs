@@ -1,4 +1,4 @@
-//! The permission checks that the broker derives from the rules of `admission`.
+//! Publish and subscribe permission checks, built on the `Admission` trait.
 
 use crate::client_session::SessionIdentity;
 use rollcall_contracts::{Account, Admission, Asked};
@@ -7,10 +7,11 @@ use rollcall_routing::split_shared;
 use rollcall_types::{ClientId, Message, QoS};
 use std::net::IpAddr;
 
-/// What clients may not publish under: the broker's own topics, and what no subscription can ever match (MQTT 5.0, 4.8.2).
+/// Topic roots that clients may not publish to: the broker's own topics, and `$share`, which no subscription can match
+/// (MQTT 5.0, 4.8.2).
 const RESERVED: [&str; 3] = ["$events", "$SYS", "$share"];
 
-/// Whether the topic is a reserved one, or below it.
+/// Returns true if the topic is a reserved root or lies below one.
 pub(crate) fn is_reserved(topic: &str) -> bool {
     RESERVED.iter().any(|root| topic.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
 }
@@ -22,7 +23,7 @@ pub(crate) trait Permissions: Admission {
         !is_reserved(&message.topic) && self.may(account, &asked)
     }
 
-    /// Checks the filter without its `$share` prefix: a group's name neither grants nor denies anything.
+    /// Checks the filter without its `$share` prefix, because the group name does not affect permissions.
     fn may_read(&self, account: &Account, client_id: &ClientId, filter: &str, qos: QoS, source: IpAddr) -> bool {
         let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
         self.may(account, &Asked { qos, ..Asked::subscribe(client_id.as_str(), filter, source) })

@@ -1,5 +1,5 @@
-//! Sockets against claims, again and again: a claim of one's own without a socket is released, a socket whose epoch is
-//! not current is closed, never re-proposed.
+//! Periodically compares this node's sockets with its claims. A claim without a socket is released. A socket whose
+//! epoch is not current is closed; its claim is never proposed again.
 
 use crate::{
     config::BrokerConfig,
@@ -24,14 +24,14 @@ struct Seen {
     sockets: BTreeMap<(ClientId, Epoch), BootTime>,
 }
 
-/// What a reconciliation found and did.
+/// The result of one reconciliation pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Reconciled {
-    /// Claims without a socket plus sockets without a claim, those within the grace included.
+    /// Number of claims without a socket plus sockets without a claim, including those still in the grace period.
     pub mismatched: usize,
-    /// Claims released.
+    /// Number of claims released.
     pub released: usize,
-    /// Sockets told to close.
+    /// Number of sockets asked to close.
     pub closed: usize,
 }
 
@@ -44,7 +44,7 @@ pub struct Reconciler {
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
     events: Arc<Events>,
-    /// Mismatches and when each was first seen. Only those that outlast the grace period are corrected.
+    /// The time at which each mismatch was first seen. Only mismatches that outlast the grace period are corrected.
     seen: Mutex<Seen>,
 }
 
@@ -62,15 +62,14 @@ impl Reconciler {
         })
     }
 
-    /// The client ids held by connections of this node, with their epochs.
+    /// Returns the client id and epoch of every connection on this node.
     #[must_use]
     pub fn held(&self) -> Vec<(ClientId, Epoch)> {
         self.registry.connections().into_iter().map(|c| (c.client_id.clone(), c.epoch)).collect()
     }
 
-    /// Compares the claims of the serving incarnation, as this node's replicas or their leaders know them, with the
-    /// sockets. To be called every second or so. Sessions whose time is over are swept too, and who
-    /// missed events is notified.
+    /// Compares the sockets with `claims`, the claims of the serving incarnation as read from local replicas or their
+    /// leaders. Also ends expired sessions and notifies subscribers that missed events. Call it about once per second.
     pub fn reconcile(&self, claims: impl IntoIterator<Item = (ClientId, Epoch)>) -> Reconciled {
         self.sessions.sweep_sessions();
         self.events.notify_missed();
@@ -96,7 +95,11 @@ impl Reconciler {
         let (overdue_claims, overdue_sockets) = self.overdue(&lone_claims, &lone_sockets, now);
         let (released, closed) = (overdue_claims.len(), overdue_sockets.len());
         if released + closed > 0 {
-            tracing::warn!(released, closed, "sockets and claims disagreed");
+            tracing::warn!(
+                released,
+                closed,
+                "reconciliation released claims without a socket or closed sockets without a claim"
+            );
         }
         for (client_id, epoch) in overdue_claims {
             drop(self.store.release(client_id, epoch, DisconnectReason::ConnectionLost));

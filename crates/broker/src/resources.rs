@@ -1,4 +1,4 @@
-//! The handles from which the broker's components are built. Each component clones only those that it uses.
+//! The shared handles from which the broker's components are built. Each component clones only the handles it uses.
 
 use crate::{
     config::BrokerConfig,

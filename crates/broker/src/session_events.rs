@@ -1,4 +1,5 @@
-//! Events that only this node knows of: subscription changes, ended sessions, queue overflows and certificates.
+//! Queues the events that originate on this node and not in a feed: subscription changes, ended sessions, queue
+//! overflows and certificate events.
 
 use crate::{
     client_session::ClientSession,
@@ -21,7 +22,7 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// Most session events that wait to be published; further ones count as dropped.
+/// Maximum session events waiting to be published. Further events are dropped and counted.
 const WAITING_MAX: usize = 4096;
 
 pub(crate) struct QueuedEvent {
@@ -32,11 +33,11 @@ pub(crate) struct QueuedEvent {
 const WARNING_WINDOW_MS: u64 = 10_000;
 const WARNINGS_PER_WINDOW_MAX: u32 = 20;
 
-/// Limits the warnings about full queues, of which a fleet can have millions.
+/// Rate-limits the log warnings about full queues, because a large fleet can cause millions of them.
 #[derive(Default)]
 pub(crate) struct OverflowWarnings(Mutex<(BootTime, u32)>);
 
-/// Queues the events that only this node knows of, in order.
+/// Queues this node's session events in order, for publishing.
 pub struct SessionEvents {
     config: Arc<BrokerConfig>,
     metrics: Arc<Metrics>,
@@ -65,7 +66,7 @@ impl SessionEvents {
         })
     }
 
-    /// A subscription of a session came or went. Never waits.
+    /// Queues a subscribe or unsubscribe event. Never blocks.
     pub(crate) fn subscription_changed(
         &self,
         connection: &Connection,
@@ -93,7 +94,7 @@ impl SessionEvents {
         });
     }
 
-    /// A session ended and took so many subscriptions along. Never waits.
+    /// Queues a session-ended event if the session had subscriptions. Never blocks.
     pub(crate) fn subscriptions_ended(&self, session: &ClientSession, subscriptions: usize) {
         let (client_id, username) = (&session.client_id, &session.username);
         if subscriptions > 0 {
@@ -101,7 +102,7 @@ impl SessionEvents {
         }
     }
 
-    /// The same of sessions that an inbox group has ended.
+    /// Queues a session-ended event for each session with subscriptions that an inbox group has ended.
     pub fn sessions_ended(&self, sessions: Vec<EndedSession>) {
         for ended in sessions.iter().filter(|ended| ended.subscriptions > 0) {
             self.session_ended(&ended.client_id, &ended.username, ended.epoch, ended.subscriptions as usize);
@@ -114,13 +115,13 @@ impl SessionEvents {
         });
     }
 
-    /// A certificate was registered or rejected at a connect to this node. Never waits.
+    /// Queues an event for a certificate that was registered or rejected during a connect. Never blocks.
     pub fn publish_certificate_event(&self, event: &CertificateEvent<'_>) {
         let Ok(about) = ClientId::new(event.client_id) else { return };
         self.queue_event(event.outcome.topic(), &about, |at_ms| event.to_json(&self.config.node_name, at_ms));
     }
 
-    /// Queues an event for whoever wants it, on any node; nothing is made of it where nobody does.
+    /// Queues an event if it has a subscriber on any node. Otherwise the payload is not even built.
     fn queue_event(&self, topic: &str, about: &ClientId, json: impl FnOnce(u64) -> String) {
         let spread = self.peers.spread_about(topic, about);
         if spread.peers.is_empty() && spread.inboxes.is_empty() && !self.subscriptions.has_match(topic) {
@@ -134,14 +135,14 @@ impl SessionEvents {
         }
     }
 
-    /// Logs one warning, and publishes an event for each session.
+    /// Logs one rate-limited warning and queues an event for each session.
     pub(crate) fn report_overflows(&self, overflows: &[Overflow]) {
         let Some(first) = overflows.first() else { return };
         if self.overflow_warnings.is_due(self.lease.now()) {
             tracing::warn!(
                 client_id = ?first.client_id.as_str(),
                 other_sessions = overflows.len() - 1,
-                "the queue of a session is full and drops messages; raise limits.client_queue_messages, \
+                "a session queue is full and is dropping messages; raise limits.client_queue_messages, \
                  limits.client_queue_bytes or limits.inbox_bytes, or change limits.queue_full"
             );
         }
@@ -154,7 +155,7 @@ impl SessionEvents {
     }
 }
 
-/// At the highest QoS, so that each subscriber gets it at its own.
+/// Builds an event message. It has QoS 2, so each subscriber receives it at the QoS of its subscription.
 pub(crate) fn event(topic: &str, json: String) -> Message {
     Message {
         topic: topic.to_owned(),

@@ -1,7 +1,7 @@
-//! `$SYS/broker/…`: what this node publishes about itself, under the field's usual names, few and cheap.
+//! Publishes a few cheap node statistics under the conventional `$SYS/broker/…` topic names.
 //!
-//! Nothing is stored: the values are made when somebody subscribes, as if they were retained, and anew each time
-//! [`SystemTopics::publish_system_topics`] is called, for those that subscribe to them here.
+//! The values are not stored. They are computed for each new subscription and sent like retained messages, and computed
+//! again for the local subscribers on each call of [`SystemTopics::publish_system_topics`].
 
 use crate::{
     client_session::backpressure::Slow, connection::Connection, delivery::LocalDelivery,
@@ -17,7 +17,6 @@ use std::{
     time::Instant,
 };
 
-/// What all of them begin with.
 const ROOT: &str = "$SYS/broker/";
 
 /// Publishes the `$SYS/broker/` values.
@@ -47,14 +46,14 @@ impl SystemTopics {
         })
     }
 
-    /// The present values, to the subscribers on this node. To be called every now and then.
+    /// Publishes the current values to the subscribers on this node. Call it periodically.
     pub fn publish_system_topics(&self) {
         for (name, value) in self.system_values() {
             self.delivery.deliver(&Arc::new(message(name, value)), None, &NodeDelivery::whole(), &mut Slow::default());
         }
     }
 
-    /// What a new subscription matches of the present values.
+    /// Sends a new subscription the current values that match its filter.
     pub(crate) fn send_system_topics(
         &self,
         connection: &Arc<Connection>,

@@ -1,7 +1,7 @@
-//! MQTT and HTTP as a client speaks them, for `rollcall bench`, the demo and the tests.
+//! MQTT and HTTP clients for `rollcall bench`, the demo and the tests.
 //!
-//! A library's client costs too much to measure a server with, and refuses to send malformed packets. This crate shares no code
-//! with the servers, so that a mistake cannot hide on both sides.
+//! Client libraries have too much overhead for benchmarks and refuse to send malformed packets. This crate shares no
+//! code with the servers, so that the same bug on both sides cannot go unnoticed.
 
 #![forbid(unsafe_code)]
 

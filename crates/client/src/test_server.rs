@@ -1,4 +1,4 @@
-//! A server for one test: accepts on loopback and hands every connection to a function of the test.
+//! A TCP server for tests. It listens on loopback and passes each connection to a handler that the test supplies.
 
 #![allow(clippy::unwrap_used)]
 
@@ -9,9 +9,8 @@ use tokio::{
     task::JoinSet,
 };
 
-/// Ends with the test, and its connections with it.
+/// A running test server. Dropping it closes the listener and all connections.
 pub struct InTestServer {
-    /// Where it listens.
     pub address: SocketAddr,
     tasks: JoinSet<()>,
 }
@@ -23,7 +22,7 @@ impl InTestServer {
     }
 }
 
-/// Starts one.
+/// Starts a server on a free port and runs `handle` for each connection.
 pub async fn serve<F, Connection>(handle: F) -> InTestServer
 where
     F: Fn(TcpStream) -> Connection + Send + 'static,
@@ -42,7 +41,7 @@ where
     InTestServer { address, tasks }
 }
 
-/// Answers each request; `answer` sees the request line and may wait.
+/// Starts an HTTP server. For each request, `answer` receives the request line and returns the complete response.
 pub async fn http_server<F, Answer>(answer: F) -> InTestServer
 where
     F: Fn(String) -> Answer + Clone + Send + Sync + 'static,
@@ -69,7 +68,7 @@ where
     .await
 }
 
-/// A whole response.
+/// Formats a complete HTTP response.
 pub fn response(status: &str, body: &str) -> String {
     format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
 }

@@ -1,17 +1,18 @@
-//! Cluster time: one clock for each Raft group, which its replicas keep together.
+//! Cluster time: one clock per Raft group, which the group's replicas maintain together.
 //!
-//! Each replica counts with its machine's boot clock. It moves forward to the time of every entry that it applies, and to
-//! the [`ClockReading`] in every Raft message. A new leader has heard from a majority, so it knows the time even if it has
-//! just started in an idle group.
+//! Each replica counts with its machine's boot clock. It advances to the time of every entry that it applies, and to
+//! the [`ClockReading`] in every Raft message. A new leader has received messages from a majority, so it knows the time
+//! even if it has just started in an idle group.
 //!
-//! If no voter knows the time, as after a reboot of all machines, the new leader begins an *era* at the lowest wall-clock
-//! estimate (`saved_clocks`). Replicas adopt a later era even if it is behind, so no deadline meets a clock that is ahead of
-//! the one that set it. Reading the machine's clocks belongs to the caller.
+//! If no voter knows the time, for example after all machines rebooted, the new leader begins an *era* at the lowest
+//! wall-clock estimate (`saved_clocks`). Replicas adopt a later era even if its time is behind theirs, so a deadline is
+//! never checked against a clock that is ahead of the clock that set it. The caller reads the machine's clocks.
 
 use rollcall_types::{BootTime, ClusterTime};
 use serde::{Deserialize, Serialize};
 
-/// Subtracted from a peer's reading. Clocks count whole milliseconds, and replicas would push each other ahead by rounding.
+/// Subtracted from a peer's reading. Clocks count whole milliseconds, so rounding would otherwise let replicas push
+/// each other ahead.
 const ROUNDING_MS: u64 = 1;
 
 /// A group's cluster time on one node.
@@ -25,12 +26,12 @@ pub struct ClusterClock {
     hint: Anchor,
 }
 
-/// What a replica knows of its group's time at one moment. It is sent to peers and stored.
+/// A replica's view of its group's time at one instant. Replicas send it to peers and store it on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ClockReading {
     /// The Raft term of the leader that last had to set the clock; 0 if none is known.
     pub era: u64,
-    /// Whether `time` has counted without a gap since the era began. Otherwise it is only a lower bound.
+    /// True if `time` has advanced without a gap since the era began. Otherwise `time` is only a lower bound.
     pub is_synchronized: bool,
     /// The time; zero while the group's log is empty.
     pub time: ClusterTime,
@@ -38,7 +39,7 @@ pub struct ClockReading {
     pub estimate: Option<ClusterTime>,
 }
 
-/// This cluster time was true at this boot time.
+/// A cluster time together with the local boot time at which it was valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Anchor {
     time: ClusterTime,
@@ -52,8 +53,8 @@ impl Anchor {
 }
 
 impl ClusterClock {
-    /// The clock of a group whose state machine stands at `last_applied` (zero: nothing was ever applied). The wall
-    /// clock's `hint` counts only until the first entry is applied.
+    /// Creates the clock of a group whose last applied entry has the time `last_applied` (zero if there is none). The
+    /// wall-clock `hint` is used only until the first entry is applied.
     #[must_use]
     pub fn new(last_applied: ClusterTime, now: BootTime, hint: ClusterTime) -> Self {
         let hint = Anchor { time: hint, boot: now };
@@ -62,13 +63,13 @@ impl ClusterClock {
         clock
     }
 
-    /// An entry of this time was applied.
+    /// Advances the clock to the time of an applied entry.
     pub fn applied(&mut self, time: ClusterTime, now: BootTime) {
         self.last_applied = self.last_applied.max(time);
         self.advance(time, now);
     }
 
-    /// Takes in the reading of a peer, or of this replica before a restart.
+    /// Merges a reading from a peer, or one that this replica saved before a restart.
     pub fn merge(&mut self, reading: ClockReading, now: BootTime) {
         if reading.era > self.era {
             (self.era, self.is_synchronized, self.known) = (reading.era, false, None);
@@ -78,12 +79,13 @@ impl ClusterClock {
             self.is_synchronized |= reading.is_synchronized;
             self.advance(ClusterTime(reading.time.0.saturating_sub(ROUNDING_MS)), now);
         }
-        // The lowest, so that a wall clock that is ahead needs a majority.
+        // Use the lowest estimate, so that a fast wall clock takes effect only if a majority is ahead.
         let estimates = self.estimate.map(|own| own.at(now)).into_iter().chain(reading.estimate);
         self.estimate = estimates.min().filter(|_| !self.is_synchronized).map(|time| Anchor { time, boot: now });
     }
 
-    /// This replica leads in `term`. Begins an era unless the clock is synchronized or the log is empty.
+    /// Records that this replica leads in `term`. Begins a new era unless the clock is synchronized or the log is
+    /// empty.
     pub fn lead(&mut self, term: u64, now: BootTime) {
         if self.is_synchronized || self.known.is_none() || term <= self.era {
             return;
@@ -94,13 +96,12 @@ impl ClusterClock {
         (self.era, self.is_synchronized) = (term, true);
     }
 
-    /// See [`ClockReading::is_synchronized`].
     #[must_use]
     pub fn is_synchronized(&self) -> bool {
         self.is_synchronized
     }
 
-    /// What to send to a peer, or to store.
+    /// Returns the reading to send to a peer or to store.
     #[must_use]
     pub fn reading(&self, now: BootTime) -> ClockReading {
         ClockReading {
@@ -111,14 +112,15 @@ impl ClusterClock {
         }
     }
 
-    /// The time to put into a command proposed now. Never below the last applied time, and never running backwards
+    /// Returns the timestamp for a command proposed now. It is never below the last applied time and never decreases
     /// within an era.
     #[must_use]
     pub fn at(&self, now: BootTime) -> ClusterTime {
         self.known.unwrap_or(self.hint).at(now)
     }
 
-    /// A time that has passed changes nothing: entries and readings arrive late, so the highest is the best.
+    /// Moves the clock forward to `time`. An earlier time is ignored: entries and readings arrive late, so the highest
+    /// time is the most accurate.
     fn advance(&mut self, time: ClusterTime, now: BootTime) {
         if time > self.known.map_or(ClusterTime(0), |known| known.at(now)) {
             self.known = Some(Anchor { time, boot: now });

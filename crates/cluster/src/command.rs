@@ -1,5 +1,5 @@
-//! What enters the replicated log of the cluster group. Stored: variants and fields are only ever added at the end,
-//! under a new format version.
+//! The commands in the cluster group's Raft log. These types are stored: add variants and fields only at the end, and
+//! with a new format version.
 
 use crate::{
     DeviceCertificate, DirectoryId, FoundingPlan, LivenessChange, Managed, NodeAddresses, Policy, RestoreStep, User,
@@ -14,134 +14,109 @@ use std::{
 /// One log entry of the cluster group.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterCommand {
-    /// Cluster time of the proposal. Apply uses the greater of this and the last applied time.
+    /// The cluster time of the proposal. The state machine uses the greater of this and the last applied time.
     pub at: ClusterTime,
-    /// What changes.
     pub change: ClusterChange,
 }
 
-/// One change of the cluster's state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ClusterChange {
-    /// Founds the cluster. The first one counts; founders may all propose theirs.
+    /// Bootstraps the cluster. Every bootstrap node may propose it; only the first takes effect.
     Form(Box<Founding>),
-    /// Asks for the node's next incarnation.
+    /// Requests the node's next incarnation.
     ///
-    /// Only a process that serves nothing and holds the lock of `directory` may propose it, since it retires every
-    /// earlier incarnation of the same directory at once. `after` must be the last incarnation handed out: thus a copy
-    /// that arrives late, after its sender has gone on and serves again, is refused and retires nobody.
+    /// This immediately retires all earlier incarnations of the same directory. Therefore only a process that serves no
+    /// clients and holds the lock on `directory` may propose it. `after` must be the last assigned incarnation, so that
+    /// a delayed duplicate is rejected and cannot retire an incarnation that is serving.
     RegisterIncarnation {
-        /// The node.
         node: NodeId,
-        /// Its data directory.
         directory: DirectoryId,
-        /// Where it is reached from now on.
+        /// The node's addresses from now on.
         addresses: NodeAddresses,
-        /// The last incarnation of the node that the proposer knows of; zero for none.
+        /// The node's last incarnation known to the proposer, or zero if there is none.
         after: Incarnation,
     },
-    /// All incarnations of the node up to this one are over.
+    /// Retires all incarnations of the node up to `up_to`.
     ///
-    /// Proposed by the leader whose lease table said so, in the same term, and never forwarded: a later leader may
-    /// have prolonged the lease meanwhile. A node that has drained may retire itself.
+    /// The leader must propose it in the term in which its lease table returned it, and must not forward it: a later
+    /// leader may have extended the lease. A node that has drained may retire itself.
     Retire {
-        /// The node.
         node: NodeId,
-        /// The highest incarnation that is over.
         up_to: Incarnation,
     },
     /// Adds or replaces a user.
     PutUser(User),
-    /// Deletes a user.
     DeleteUser {
-        /// Its name.
         username: String,
     },
-    /// Replaces the policy of that name where it stands, or adds it at the end, but before [`Policy::default_policy`] where
-    /// that one is last.
+    /// Replaces the policy with the same name in place, or appends it. If [`Policy::default_policy`] is last, a new
+    /// policy is inserted before it.
     PutPolicy(Box<Policy>),
-    /// Deletes a policy.
     DeletePolicy {
-        /// Its name.
         name: String,
     },
-    /// Moves a policy within the order of evaluation.
+    /// Moves a policy within the evaluation order.
     MovePolicy {
-        /// Its name.
         name: String,
-        /// Its 0-based place afterwards; beyond the end means the end.
+        /// The new 0-based position. A value past the end moves the policy to the end.
         to: u32,
     },
-    /// Sets who holds a partition. The first replica is the preferred leader.
+    /// Assigns a partition's replicas to nodes. The first replica is the preferred leader.
     SetPlacement {
-        /// The partition.
         partition: PartitionId,
-        /// Distinct members.
+        /// The nodes must be distinct members.
         replicas: Vec<NodeId>,
     },
-    /// Adds a member under the next free node id. Idempotent for the same name and directory. With the name of a member
-    /// whose incarnation is over it replaces that one, which has lost its directory and leaves.
+    /// Adds a member with the next free node id. It is idempotent for the same name and directory. If a retired member
+    /// has the same name, that member has lost its directory: it is replaced and marked as leaving.
     AddMember {
-        /// Its name.
         name: NodeName,
-        /// Its data directory.
         directory: DirectoryId,
-        /// Where it is reached.
         addresses: NodeAddresses,
     },
-    /// Removes a member that holds no replica and serves nobody. Its id is never used again.
+    /// Removes a member that holds no replica and has no live incarnation. Its id is never reused.
     RemoveMember {
-        /// The node.
         node: NodeId,
     },
-    /// The member is to leave: it gets no incarnation and no replica any more.
+    /// Marks a member as leaving. It receives no new incarnations or replicas.
     Leave {
-        /// The node.
         node: NodeId,
     },
-    /// The partition's group votes with exactly these replicas and counts nobody else. Proposed by its leader, once
-    /// that configuration is committed: former replicas may then drop what they hold.
+    /// Confirms that the partition's group consists of exactly these voters. The group's leader proposes it after that
+    /// configuration is committed. Former replicas may then delete their data.
     ConfirmPlacement {
-        /// The partition.
         partition: PartitionId,
-        /// The voters of its group.
         replicas: Vec<NodeId>,
     },
-    /// A change that comes from the management API: under a condition, and recorded. Since format version 2.
+    /// A conditional, audited change from the management API. Added in format version 2.
     Manage(Box<Managed>),
-    /// Registers a device's certificate at its first connect. Unlike those that somebody asks for it is not recorded: a
-    /// fleet that connects would leave no room for other records.
+    /// Registers a device certificate when the device first connects. This is not audited, because a large fleet would
+    /// push all other records out of the audit log.
     RegisterCertificate {
-        /// Its id.
         id: String,
-        /// The certificate.
         certificate: Box<DeviceCertificate>,
     },
-    /// A step of taking over what a backup holds.
     Restore(Box<RestoreStep>),
-    /// Of what all go by when they judge who is alive. Since format version 4.
+    /// A change to the lease duration or other liveness state. Added in format version 4.
     Liveness(Box<LivenessChange>),
-    /// Real time is so far ahead of cluster time from now on. Since format version 5.
+    /// Sets the offset by which real time is ahead of cluster time. Added in format version 5.
     RealTime {
-        /// Milliseconds.
         ahead_ms: i64,
     },
-    /// Founds the inbox groups, each with the replicas of its partition as its first voters. The first one counts. Since format
-    /// version 6, as the next.
+    /// Creates the inbox groups, each with its partition's replicas as initial voters. Only the first such command
+    /// takes effect. Added in format version 6.
     FoundInboxes {
-        /// The members that the proposer asked whether they are ready for it. Nothing is founded where there are others.
+        /// The members that confirmed to the proposer that they are ready. Nothing changes if the cluster has other
+        /// members.
         asked: BTreeSet<NodeId>,
     },
-    /// As [`Self::ConfirmPlacement`], of an inbox group.
+    /// Like [`Self::ConfirmPlacement`], for an inbox group. Added in format version 6.
     ConfirmInboxes {
-        /// The group.
         group: InboxGroup,
-        /// Its voters.
         replicas: Vec<NodeId>,
     },
-    /// Allows all groups to write this format. There is no rollback afterwards. Since format version 7.
+    /// Allows all groups to write this format. There is no rollback afterwards. Added in format version 7.
     AdoptFormat {
-        /// The format.
         version: u8,
         /// The members that agreed. Nothing changes if the cluster has other members.
         asked: BTreeSet<NodeId>,
@@ -149,7 +124,7 @@ pub enum ClusterChange {
 }
 
 impl ClusterChange {
-    /// The oldest format version that can say it.
+    /// Returns the oldest format version that can encode this change.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
@@ -165,66 +140,55 @@ impl ClusterChange {
     }
 }
 
-/// Everything a new cluster starts with.
+/// The initial state of a new cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Founding {
-    /// 32 hexadecimal digits, the same at every founder.
+    /// 32 hexadecimal digits. All bootstrap nodes compute the same id.
     pub cluster_id: String,
-    /// The cluster's name.
     pub name: String,
-    /// Number of partitions, fixed from now on.
+    /// The number of partitions. It cannot change later.
     pub partitions: u16,
-    /// Replicas wanted for each partition; fewer while there are fewer members.
+    /// The replication factor. Partitions have fewer replicas while there are fewer members.
     pub replicas: u8,
-    /// Lease of all nodes, in milliseconds, until it is changed.
+    /// The initial lease duration of all nodes.
     pub lease_ms: u32,
-    /// The founders.
     pub members: Vec<FoundingMember>,
-    /// Who holds which partition. Travels in the command, so that a later planner changes nothing of the past.
+    /// The replicas of each partition. The command carries them, so that a changed planner cannot alter a log replay.
     pub placement: BTreeMap<PartitionId, Vec<NodeId>>,
-    /// First accounts.
     pub users: Vec<User>,
-    /// First policies, in order.
+    /// The initial policies, in evaluation order.
     pub policies: Vec<Policy>,
-    /// Offline records without a session are forgotten after this many seconds.
+    /// How long the record of an offline client without a session is retained, in seconds.
     pub offline_record_keep_s: u32,
 }
 
-/// One founder.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FoundingMember {
-    /// Its node id, 1 to n by sorted name.
+    /// Ids run from 1 to n in the order of the sorted node names.
     pub id: NodeId,
-    /// Its name.
     pub name: NodeName,
-    /// Its data directory.
     pub directory: DirectoryId,
-    /// Where it is reached.
     pub addresses: NodeAddresses,
 }
 
-/// Why a founding makes no cluster.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum FoundingError {
-    /// No founder, or more than the state keeps.
-    #[error("a cluster is founded by 1 to 255 nodes")]
+    #[error("a cluster must be bootstrapped by 1 to 255 nodes")]
     MemberCount,
-    /// Partitions or replicas are zero.
     #[error("a cluster needs at least one partition and one replica")]
     Empty,
-    /// Two founders share id, name or directory, or an id is zero.
-    #[error("two founders share their id, name or data directory")]
+    /// Two bootstrap nodes share an id, name or directory, or an id is zero.
+    #[error("two bootstrap nodes have the same id, name or data directory")]
     MembersNotDistinct,
-    /// The placement does not give every partition distinct founders.
-    #[error("the placement of partition {0} does not name distinct founders")]
+    /// The partition does not exist, or its replicas are not one or more distinct bootstrap nodes.
+    #[error("partition {0} is not placed on distinct bootstrap nodes")]
     Placement(PartitionId),
-    /// Users or policies are not unique by name, or too many.
-    #[error("users or policies are not unique by name, or too many")]
+    #[error("the initial users or policies have duplicate names or exceed their limit")]
     Access,
 }
 
 impl Founding {
-    /// A founding from the founders' common plan and what the proposer's configuration adds.
+    /// Combines the plan that all bootstrap nodes share with settings from the proposer's configuration.
     #[must_use]
     pub fn new(plan: FoundingPlan, users: Vec<User>, policies: Vec<Policy>, offline_record_keep_s: u32) -> Self {
         Founding {
@@ -241,10 +205,7 @@ impl Founding {
         }
     }
 
-    /// Checks what the state relies on.
-    ///
-    /// # Errors
-    /// When the founding contradicts itself.
+    /// Checks the invariants that the cluster state relies on.
     pub fn check(&self) -> Result<(), FoundingError> {
         if self.members.is_empty() || self.members.len() > crate::MEMBERS_MAX {
             return Err(FoundingError::MemberCount);
@@ -291,7 +252,7 @@ impl fmt::Display for ClusterChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ClusterChange::Form(founding) => {
-                write!(f, "form {:?} of {} nodes", founding.name, founding.members.len())
+                write!(f, "bootstrap {:?} with {} nodes", founding.name, founding.members.len())
             }
             ClusterChange::RegisterIncarnation { node, after, .. } => {
                 write!(f, "register node {node} after incarnation {after}")
@@ -307,19 +268,19 @@ impl fmt::Display for ClusterChange {
             }
             ClusterChange::AddMember { name, .. } => write!(f, "add member {name}"),
             ClusterChange::RemoveMember { node } => write!(f, "remove node {node}"),
-            ClusterChange::Leave { node } => write!(f, "node {node} is to leave"),
+            ClusterChange::Leave { node } => write!(f, "mark node {node} as leaving"),
             ClusterChange::ConfirmPlacement { partition, replicas } => {
-                write!(f, "partition {partition} is held by {replicas:?}")
+                write!(f, "confirm partition {partition} on nodes {replicas:?}")
             }
             ClusterChange::AdoptFormat { version, .. } => write!(f, "adopt format {version}"),
-            ClusterChange::FoundInboxes { .. } => f.write_str("found the inbox groups"),
+            ClusterChange::FoundInboxes { .. } => f.write_str("create the inbox groups"),
             ClusterChange::ConfirmInboxes { group, replicas } => {
-                write!(f, "inbox group {group} is held by {replicas:?}")
+                write!(f, "confirm inbox group {group} on nodes {replicas:?}")
             }
             ClusterChange::RegisterCertificate { id, .. } => write!(f, "register certificate {id}"),
             ClusterChange::Restore(step) => match &**step {
-                RestoreStep::Begin { backup, .. } => write!(f, "begin to restore backup {backup}"),
-                RestoreStep::Accounts { number, .. } => write!(f, "restore part {number} of the accounts"),
+                RestoreStep::Begin { backup, .. } => write!(f, "begin the restore of backup {backup}"),
+                RestoreStep::Accounts { number, .. } => write!(f, "restore part {number} of the access control data"),
                 RestoreStep::Complete { backup, .. } => write!(f, "complete the restore of backup {backup}"),
                 RestoreStep::Abandon { backup, .. } => write!(f, "abandon the restore of backup {backup}"),
             },

@@ -1,4 +1,5 @@
-//! The stored format that all members have agreed to write, and the sections that end a snapshot from format 7 on.
+//! The storage format that all members have agreed to write, and the sections at the end of a snapshot in format 7 and
+//! later.
 
 use crate::{ClusterOutcome, ClusterState, DeletedUsers};
 use rollcall_types::NodeId;
@@ -8,12 +9,10 @@ use std::collections::BTreeSet;
 /// The first format that a cluster adopts with [`crate::ClusterChange::AdoptFormat`].
 pub const FIRST_ADOPTED_FORMAT: u8 = 7;
 
-/// A part of the state that format 7 or a later one added. Stored: add variants only at the end.
+/// A part of the state that was added in format 7 or later. This type is stored: add variants only at the end.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Section {
-    /// The adopted format.
     Format(u8),
-    /// When user names were last deleted.
     DeletedUsers(DeletedUsers),
 }
 
@@ -27,7 +26,7 @@ impl ClusterState {
         ClusterOutcome::Done
     }
 
-    /// What a snapshot stores after the parts of format 6. Empty until a format is adopted.
+    /// Returns the sections that a snapshot stores after the format 6 data. It is empty until a format is adopted.
     #[must_use]
     pub fn sections(&self) -> Vec<Section> {
         let mut sections: Vec<_> = self.adopted_format.map(Section::Format).into_iter().collect();
@@ -37,7 +36,7 @@ impl ClusterState {
         sections
     }
 
-    /// Adds the sections of a snapshot.
+    /// Attaches the sections that were loaded from a snapshot.
     #[must_use]
     pub fn with_sections(mut self, sections: Vec<Section>) -> Self {
         for section in sections {

@@ -1,117 +1,99 @@
-//! When an empty node founds a cluster, joins one, or waits.
+//! Decides whether a node without data bootstraps a cluster, joins one, or waits.
 //!
-//! Every founder decides alone, from the hellos of all configured seeds, and comes to the same plan: ids, cluster id
-//! and placement follow from the sorted names and data directories. Nothing is agreed upon by talking further. A node
-//! that holds data never asks. What does not belong here: dialling seeds, retrying, writing the directory's header.
+//! Each bootstrap node decides on its own, from the `Hello` messages of all configured seeds. All of them compute the
+//! same plan without further negotiation, because node ids, cluster id and placement derive from the sorted names and
+//! data directories. A node that already has data skips this step.
 
 use crate::{DirectoryId, FoundingMember, NodeAddresses, planner};
 use rollcall_types::{NodeId, NodeName, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a node reports about itself before it knows any cluster, and a member about its cluster.
+/// A node's identity and bootstrap settings, and the cluster that it belongs to, if any.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Hello {
-    /// The node's name.
     pub name: NodeName,
-    /// Its data directory.
     pub directory: DirectoryId,
-    /// Where it is reached.
     pub addresses: NodeAddresses,
-    /// [`seeds_hash`] of its configured seeds.
+    /// The [`seeds_hash`] of the node's configured seeds.
     pub seeds_hash: u64,
-    /// How many nodes found the cluster.
+    /// The number of nodes that bootstrap the cluster.
     pub expect_nodes: u16,
-    /// Name of the cluster it belongs to or wants to found.
+    /// The name of the cluster that the node belongs to or wants to bootstrap.
     pub cluster_name: String,
-    /// Partitions it is configured with.
     pub partitions: u16,
-    /// Replicas it is configured with.
     pub replicas: u8,
-    /// Lease it is configured with, in milliseconds.
     pub lease_ms: u32,
-    /// The cluster it is a member of; `None` says that it is empty.
+    /// The cluster that the node is a member of, or `None` if the node has no data.
     pub formed: Option<FormedCluster>,
 }
 
-/// A cluster that exists, as its members describe it to newcomers ([`crate::ClusterState::formed`]).
+/// An existing cluster, as its members describe it to new nodes ([`crate::ClusterState::formed`]).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FormedCluster {
     /// 32 hexadecimal digits.
     pub cluster_id: String,
-    /// Its name.
     pub cluster_name: String,
-    /// The founders, or later the members.
+    /// The current members, which are initially the bootstrap nodes.
     pub members: Vec<KnownMember>,
 }
 
-/// By what a member is recognised.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KnownMember {
-    /// Its node id.
     pub id: NodeId,
-    /// Its name.
     pub name: NodeName,
-    /// Its data directory.
     pub directory: DirectoryId,
 }
 
-/// What dialling one configured seed gave. The node's own address may be among the seeds; it then hears itself.
+/// The result of contacting one configured seed. A node that is a seed itself also receives its own `Hello`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SeedAnswer {
-    /// The seed as configured.
     pub seed: String,
-    /// `None`: no answer yet.
+    /// `None` if the seed has not responded yet.
     pub hello: Option<Hello>,
 }
 
-/// What every founder computes alike.
+/// The initial cluster layout, which every bootstrap node computes identically.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FoundingPlan {
     /// 32 hexadecimal digits.
     pub cluster_id: String,
-    /// The cluster's name.
     pub name: String,
-    /// Number of partitions.
     pub partitions: u16,
-    /// Replicas wanted for each partition; the placement has fewer where there are fewer founders.
+    /// The replication factor. The placement has fewer replicas if there are fewer bootstrap nodes.
     pub replicas: u8,
-    /// The lease, in milliseconds.
     pub lease_ms: u32,
-    /// The founders, ids 1 to n by sorted name.
+    /// The bootstrap nodes, with ids 1 to n in the order of their sorted names.
     pub members: Vec<FoundingMember>,
-    /// Who holds which partition.
     pub placement: BTreeMap<PartitionId, Vec<NodeId>>,
 }
 
 impl FoundingPlan {
-    /// The id this directory gets.
+    /// Returns the node id that the plan assigns to this data directory.
     #[must_use]
     pub fn id_of(&self, directory: DirectoryId) -> Option<NodeId> {
         self.members.iter().find(|member| member.directory == directory).map(|member| member.id)
     }
 }
 
-/// The decision.
+/// The next step for a node without data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Formation {
-    /// Ask all seeds again after a while; the text says what is missing.
+    /// Query all seeds again after a delay. The text says what is missing.
     Wait(String),
-    /// Found the cluster by this plan.
     Found(FoundingPlan),
-    /// A cluster exists: follow it, found nothing.
     JoinExisting {
-        /// The cluster.
         cluster_id: String,
-        /// This node's id, if name and directory are a member's; `None`: it has to be added first. Where its name is
-        /// a member's, that one has lost its directory and is replaced, once its incarnation is over.
+        /// This node's id if its name and directory match a member, or `None` if it must be added first. If only the
+        /// name matches, that member has lost its directory and is replaced once its incarnation is retired.
         node: Option<NodeId>,
     },
-    /// Somebody has to change something; the text says what.
+    /// An operator must fix the configuration. The text describes the conflict.
     Conflict(String),
 }
 
-/// Decides for an empty node. `mine` is what it answers to others; `answers` holds one entry for each configured seed.
+/// Decides the next step for a node without data. `mine` is its own `Hello`; `answers` has one entry per configured
+/// seed.
 #[must_use]
 pub fn decide(mine: &Hello, answers: &[SeedAnswer]) -> Formation {
     match follow(mine, answers).and_then(|()| found(mine, answers)) {
@@ -120,7 +102,7 @@ pub fn decide(mine: &Hello, answers: &[SeedAnswer]) -> Formation {
     }
 }
 
-/// A cluster that anybody knows of comes first, whether or not all seeds answer.
+/// Returns a decision as `Err` if any node reports an existing cluster, even if other seeds have not responded.
 fn follow(mine: &Hello, answers: &[SeedAnswer]) -> Result<(), Formation> {
     let hellos = answers.iter().filter_map(|answer| answer.hello.as_ref());
     let formed: Vec<(&NodeName, &FormedCluster)> =
@@ -128,17 +110,17 @@ fn follow(mine: &Hello, answers: &[SeedAnswer]) -> Result<(), Formation> {
     let Some((_, cluster)) = formed.first() else { return Ok(()) };
     if let Some((name, other)) = formed.iter().find(|(_, other)| other.cluster_id != cluster.cluster_id) {
         return conflict(format!(
-            "the seeds belong to different clusters: {name} to {}, others to {}",
+            "the seeds belong to different clusters: {name} belongs to {}, other seeds to {}",
             other.cluster_id, cluster.cluster_id
         ));
     }
     if cluster.cluster_name != mine.cluster_name {
         return conflict(format!(
-            "the seeds belong to the cluster {:?}, this node is configured for {:?}",
+            "the seeds belong to cluster {:?}, but this node is configured for {:?}",
             cluster.cluster_name, mine.cluster_name
         ));
     }
-    // The cluster may have changed between two answers; whichever knows this node as a member counts.
+    // The membership may change between two responses. It is enough that one of them lists this node.
     let known = || formed.iter().flat_map(|(_, cluster)| &cluster.members);
     let me = known().find(|member| member.name == mine.name && member.directory == mine.directory);
     if let Some(me) = me {
@@ -146,14 +128,14 @@ fn follow(mine: &Hello, answers: &[SeedAnswer]) -> Result<(), Formation> {
     }
     if let Some(member) = known().find(|member| member.directory == mine.directory) {
         return conflict(format!(
-            "this cluster knows the data directory under the name {}, this node is called {}",
+            "the data directory belongs to member {}, but this node is named {}",
             member.name, mine.name
         ));
     }
     Err(Formation::JoinExisting { cluster_id: cluster.cluster_id.clone(), node: None })
 }
 
-/// All seeds are empty as far as they answer: do they all, and do they agree?
+/// Returns the bootstrap plan if all seeds have responded and their settings agree. No seed has reported a cluster.
 fn found(mine: &Hello, answers: &[SeedAnswer]) -> Result<FoundingPlan, Formation> {
     if mine.partitions == 0 || mine.replicas == 0 || mine.expect_nodes == 0 {
         return conflict("partitions, replicas and expect_nodes must be at least 1".to_owned());
@@ -168,28 +150,28 @@ fn found(mine: &Hello, answers: &[SeedAnswer]) -> Result<FoundingPlan, Formation
     for hello in answers.iter().filter_map(|answer| answer.hello.as_ref()) {
         agree(mine, hello)?;
         if founders.insert(hello.directory, hello).is_some_and(|other| other.name != hello.name) {
-            return conflict(format!("{} and another node answer with the same data directory", hello.name));
+            return conflict(format!("{} and another node report the same data directory", hello.name));
         }
     }
     let names: BTreeSet<&NodeName> = founders.values().map(|hello| &hello.name).collect();
     if names.len() < founders.len() {
         let twice = names.iter().find(|name| founders.values().filter(|hello| hello.name == ***name).count() > 1);
         let name = twice.map_or("", |name| name.0.as_str());
-        return conflict(format!("two nodes are called {name}"));
+        return conflict(format!("two nodes are named {name}; node names must be unique"));
     }
     let silent: Vec<&str> = answers.iter().filter(|a| a.hello.is_none()).map(|a| a.seed.as_str()).collect();
     if !silent.is_empty() {
-        return Err(Formation::Wait(format!("no answer yet from {}", silent.join(", "))));
+        return Err(Formation::Wait(format!("no response yet from {}", silent.join(", "))));
     }
     if !founders.contains_key(&mine.directory) {
-        return Err(Formation::Wait("this node is not among the seeds: they found the cluster first".to_owned()));
+        return Err(Formation::Wait("this node is not a seed; the seeds must bootstrap the cluster first".to_owned()));
     }
     let expected = usize::from(mine.expect_nodes);
     if founders.len() < expected {
-        return Err(Formation::Wait(format!("{} of {expected} expected nodes have answered", founders.len())));
+        return Err(Formation::Wait(format!("{} of {expected} expected nodes have responded", founders.len())));
     }
     if founders.len() > expected.min(crate::MEMBERS_MAX) {
-        return conflict(format!("{} empty nodes answer, expect_nodes is {expected}", founders.len()));
+        return conflict(format!("{} empty nodes responded, but expect_nodes is {expected}", founders.len()));
     }
     Ok(plan(mine, founders.into_values().collect()))
 }
@@ -198,7 +180,7 @@ fn conflict<T>(sentence: String) -> Result<T, Formation> {
     Err(Formation::Conflict(sentence))
 }
 
-/// All that founders must have in common.
+/// Checks the settings that must be equal on all bootstrap nodes.
 fn agree(mine: &Hello, other: &Hello) -> Result<(), Formation> {
     let differs = |what: &str, theirs: &dyn std::fmt::Display, ours: &dyn std::fmt::Display| {
         conflict(format!("{} is configured with {what} {theirs}, this node with {ours}", other.name))
@@ -219,7 +201,7 @@ fn agree(mine: &Hello, other: &Hello) -> Result<(), Formation> {
         return differs("lease_ms", &other.lease_ms, &mine.lease_ms);
     }
     if other.seeds_hash != mine.seeds_hash {
-        return conflict(format!("{} is configured with other seeds than this node", other.name));
+        return conflict(format!("{} is configured with different seeds than this node", other.name));
     }
     Ok(())
 }
@@ -247,7 +229,7 @@ fn plan(mine: &Hello, mut founders: Vec<&Hello>) -> FoundingPlan {
     }
 }
 
-/// The id of the cluster that these founders make: XXH3-128 over names and directories, sorted by name.
+/// Computes the cluster id: the XXH3-128 hash of the bootstrap nodes' names and directories, sorted by name.
 fn cluster_id<'a>(founders: impl Iterator<Item = (&'a str, DirectoryId)>) -> String {
     let mut sorted: Vec<(&str, DirectoryId)> = founders.collect();
     sorted.sort_unstable();
@@ -260,7 +242,7 @@ fn cluster_id<'a>(founders: impl Iterator<Item = (&'a str, DirectoryId)>) -> Str
     format!("{:032x}", xxhash_rust::xxh3::xxh3_128(&bytes))
 }
 
-/// The same for the same set of seeds, whatever their order, letter case or repetitions.
+/// Hashes a set of seeds, ignoring order, letter case and duplicates.
 #[must_use]
 pub fn seeds_hash(seeds: &[String]) -> u64 {
     let set: BTreeSet<String> = seeds.iter().map(|seed| seed.trim().to_ascii_lowercase()).collect();

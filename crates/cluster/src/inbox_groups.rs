@@ -1,18 +1,20 @@
-//! What the cluster group knows of inbox groups: that they are founded, who may begin their logs, and how far their moves are.
+//! The cluster group's state about inbox groups: whether they exist, their initial voters, and the progress of their
+//! moves.
 //!
-//! An inbox group has no placement of its own. It follows that of its partition, whose move ends when both have arrived.
+//! An inbox group has no placement of its own; it uses that of its partition. A move is complete when both the
+//! partition's group and the inbox group have confirmed the new placement.
 
 use crate::{ClusterOutcome, ClusterState};
 use rollcall_types::{GroupId, InboxGroup, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The inbox groups of a cluster that has founded them. Stored, since format version 6.
+/// The state of a cluster's inbox groups, once they are created. Stored since format version 6.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct InboxGroups {
-    /// Of the groups that have not confirmed a placement yet.
+    /// The initial voters of the groups that have not confirmed a placement yet.
     first_voters: BTreeMap<InboxGroup, Vec<NodeId>>,
-    /// Of moving partitions: the one of the two groups that has reached the placement.
+    /// For each moving partition, which of its two groups (partition or inbox) has already confirmed the new placement.
     pub(crate) arrived: BTreeMap<PartitionId, GroupId>,
 }
 
@@ -27,7 +29,7 @@ impl ClusterState {
         ClusterOutcome::Done
     }
 
-    /// A group says which replicas it has. Believed only of the present placement: a report of an earlier one is late.
+    /// Records that a group has these voters. A report that differs from the current placement is stale and is ignored.
     pub(crate) fn confirm(&mut self, group: GroupId, replicas: &[NodeId]) -> ClusterOutcome {
         let Some(partition) = group.placed_with().filter(|_| self.awaits_confirmation(group)) else {
             return ClusterOutcome::Unchanged;
@@ -46,27 +48,27 @@ impl ClusterState {
         ClusterOutcome::Done
     }
 
-    /// The inbox groups; `None` until they are founded.
     #[must_use]
     pub fn inbox_groups(&self) -> Option<&InboxGroups> {
         self.inbox_groups.as_ref()
     }
 
-    /// The state with these beside it, as it was stored.
+    /// Attaches the inbox group state that was loaded from a snapshot.
     #[must_use]
     pub fn with_inbox_groups(self, inbox_groups: Option<InboxGroups>) -> Self {
         ClusterState { inbox_groups, ..self }
     }
 
-    /// Who may begin the log of an inbox group, with exactly these voters, the preferred leader first. Nobody, once the group has
-    /// confirmed that it has a log: whoever lacks it then gets it from the leader.
+    /// Returns the voters that may initialize an inbox group's log, preferred leader first. The result is empty once
+    /// the group has confirmed its placement; a replica without a log then receives it from the leader.
     #[must_use]
     pub fn first_voters(&self, group: InboxGroup) -> &[NodeId] {
         self.inbox_groups.as_ref().and_then(|inboxes| inboxes.first_voters.get(&group)).map_or(&[], Vec::as_slice)
     }
 
-    /// The replicas of a partition's group or inbox group, in the order in which they are to lead it. Inbox groups on the same
-    /// nodes have the same order: the entries of one leader share packets and syncs.
+    /// Returns the replicas of a partition's group or an inbox group, in order of leader preference. Inbox groups on
+    /// the same nodes use the same order, so that one leader can batch their entries into shared packets and disk
+    /// syncs.
     #[must_use]
     pub fn preferred_leaders(&self, group: GroupId) -> &[NodeId] {
         let own = group.placed_with().map_or(&[][..], |partition| self.replicas_of(partition));
@@ -74,13 +76,13 @@ impl ClusterState {
         group.as_inboxes().and_then(|_| self.placement().values().find(is_alike)).map_or(own, Vec::as_slice)
     }
 
-    /// Whether the group's leader has yet to confirm that its voters are those of the placement.
+    /// Returns true if the group's leader has not yet confirmed that its voters match the placement.
     #[must_use]
     pub fn awaits_confirmation(&self, group: GroupId) -> bool {
         self.former_replicas(group).is_some() || group.as_inboxes().is_some_and(|g| !self.first_voters(g).is_empty())
     }
 
-    /// The former replicas that may still vote in a group; `None` unless it is on its way to its placement.
+    /// Returns the former replicas that may still vote in a group, or `None` if the group is not moving.
     #[must_use]
     pub fn former_replicas(&self, group: GroupId) -> Option<&BTreeSet<NodeId>> {
         let partition = self.partition_placing(group)?;
@@ -88,7 +90,7 @@ impl ClusterState {
         self.moving.get(&partition).filter(|_| arrived != Some(&group))
     }
 
-    /// Whether the node has to run a replica of this partition's group or inbox group.
+    /// Returns true if the node must run a replica of this partition group or inbox group.
     #[must_use]
     pub fn hosts(&self, group: GroupId, node: NodeId) -> bool {
         self.partition_placing(group).is_some_and(|partition| self.replicas_of(partition).contains(&node))

@@ -1,50 +1,50 @@
-//! What a node that comes back says to the others before it takes part again, and why a member objects.
+//! The request that a restarted node sends before it rejoins the cluster, and the reasons for rejecting it.
 //!
-//! A data directory makes a process a member. Directories are copied, put back, moved by force and switched on again after
-//! everybody had given them up; a process with such a one must not vote, serve or be linked to.
+//! A process is a member because of its data directory. That directory may have been copied, restored from an old
+//! backup, moved by force, or started again after its member was removed. Such a process must not vote, serve clients
+//! or be connected to peers.
 
 use crate::{ClusterState, DirectoryId, Process};
 use rollcall_types::{GroupId, NodeId, Owner};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Who comes. Sent between nodes: fields are only ever added at the end, under a new format version.
+/// Identifies a node that wants to rejoin. It is sent between nodes: add fields only at the end, and with a new format
+/// version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Introduction {
     /// The cluster that the directory belongs to.
     pub cluster_id: String,
-    /// The member that it makes.
+    /// The member that the directory belongs to.
     pub node: NodeId,
-    /// The directory.
     pub directory: DirectoryId,
-    /// The process.
     pub process: Process,
-    /// The last entry of each log in it.
+    /// The index of the last entry of each log in the directory.
     pub log_ends: BTreeMap<GroupId, u64>,
 }
 
-/// Why the process must not take part. The first in this order counts where members object differently.
+/// The reason why a process must not rejoin. If members give different reasons, the variant listed first takes
+/// precedence.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Objection {
     /// The member has left, or was replaced.
     Departed,
-    /// The cluster was made anew from its backup.
-    Remade {
-        /// The cluster there is now.
-        cluster_id: String,
-    },
-    /// The directory is older than what the others know of it.
+    /// The cluster was replaced by a new one that was restored from its backup.
+    Remade { cluster_id: String },
+    /// The directory is older than the state that other members have seen from this node.
     OldDirectory,
-    /// Another process is that member, in another place.
+    /// Another process is running as this member on another machine or in a copy of the directory.
     InUse {
-        /// At most so many milliseconds ago it was alive.
+        /// The other process was alive at most this many milliseconds ago.
         heard_ms: u64,
     },
 }
 
 impl Introduction {
-    /// What a member objects whose state this is. `heard_ms` says how long ago, at most, the leader heard of the incarnation;
-    /// `None` if unknown. `acknowledged` has the last entry of each log that the node is known to have had.
+    /// Returns the reason, if any, why a member with this `state` rejects the request.
+    ///
+    /// `heard_ms` returns an upper bound on the time since the leader last saw an incarnation, or `None` if that is
+    /// unknown. `acknowledged` has the last index of each log that the node is known to have stored.
     #[must_use]
     pub fn objection(
         &self,
@@ -68,7 +68,7 @@ impl Introduction {
             let heard_ms = heard_ms(Owner { node: self.node, incarnation: member.alive()? })?;
             (heard_ms < state.longest_lease_ms().into()).then_some(Objection::InUse { heard_ms })
         });
-        // A copy of a directory that is in use is older as well: the sentence about the copy helps more.
+        // A copy of a directory that is in use is also outdated, but `InUse` is the more helpful error.
         in_use.or_else(|| (is_older || acknowledged.iter().any(lacks)).then_some(Objection::OldDirectory))
     }
 }

@@ -1,5 +1,5 @@
-//! What must hold of the cluster's state, written once: used by tests and models, and by the running server, which
-//! counts violations. Each function returns the violations it finds.
+//! The invariants of the cluster state. Tests, models and the running server share these checks; the server counts
+//! violations. Each function returns the violations that it finds.
 
 #[cfg(test)]
 mod tests;
@@ -8,12 +8,9 @@ use crate::{ClusterState, LeaseTerms};
 use rollcall_types::{BootTime, NodeId, PartitionId};
 use std::collections::BTreeSet;
 
-/// One violated invariant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// Name of the invariant.
     pub invariant: &'static str,
-    /// What contradicts it.
     pub detail: String,
 }
 
@@ -21,7 +18,7 @@ fn violation(invariant: &'static str, detail: String) -> Violation {
     Violation { invariant, detail }
 }
 
-/// The names of all promises that [`Watch`] checks.
+/// The names of all invariants that [`Watch`] checks.
 pub const ALL: [&str; 9] = [
     "members_are_distinct",
     "retired_was_handed_out",
@@ -34,17 +31,17 @@ pub const ALL: [&str; 9] = [
     "node_ids_are_never_reused",
 ];
 
-/// The promises as the running server checks them: on a change, and without a copy of the accounts.
+/// Checks the invariants in the running server. It runs only after a change and does not copy users or policies.
 #[derive(Clone, Debug, Default)]
 pub struct Watch {
-    /// What [`of_step`] needs of the state seen last; `None` when the next one is the first.
+    /// The fields of the previous state that [`of_step`] needs, or `None` before the first check.
     before: Option<ClusterState>,
     access_revision: Option<u64>,
 }
 
 impl Watch {
-    /// The violations in a state that came after the one given last. Costs nothing where no command was applied between
-    /// the two.
+    /// Returns the violations in `state` and in the transition from the previously checked state. Returns immediately
+    /// if no command was applied in between.
     pub fn look(&mut self, state: &ClusterState) -> Vec<Violation> {
         if self.before.as_ref().is_some_and(|before| before.applied == state.applied) {
             return Vec::new();
@@ -68,7 +65,6 @@ impl Watch {
     }
 }
 
-/// All that must hold of one state.
 #[must_use]
 pub fn of_state(state: &ClusterState) -> Vec<Violation> {
     let mut all = of_members(state);
@@ -83,7 +79,7 @@ fn of_members(state: &ClusterState) -> Vec<Violation> {
     all
 }
 
-/// All that must hold between a state and any later one.
+/// Checks all invariants that relate a state to any later state.
 #[must_use]
 pub fn of_step(before: &ClusterState, after: &ClusterState) -> Vec<Violation> {
     let mut all = incarnations_only_grow(before, after);
@@ -94,7 +90,7 @@ pub fn of_step(before: &ClusterState, after: &ClusterState) -> Vec<Violation> {
     all
 }
 
-/// Data directories of members are unique, and so are the names of those that are not leaving.
+/// Checks that all members have unique data directories, and that members that are not leaving have unique names.
 #[must_use]
 pub fn members_are_distinct(state: &ClusterState) -> Vec<Violation> {
     let staying = || state.members.values().filter(|member| !member.leaving);
@@ -104,11 +100,15 @@ pub fn members_are_distinct(state: &ClusterState) -> Vec<Violation> {
     if names.len() == staying().count() && directories.len() == count {
         return Vec::new();
     }
-    let detail = format!("{count} members, {} names that stay, {} directories", names.len(), directories.len());
+    let detail = format!(
+        "{count} members, {} distinct names among those not leaving, {} distinct directories",
+        names.len(),
+        directories.len()
+    );
     vec![violation("members_are_distinct", detail)]
 }
 
-/// No incarnation is retired before it was handed out.
+/// Checks that no incarnation is retired before it was assigned.
 #[must_use]
 pub fn retired_was_handed_out(state: &ClusterState) -> Vec<Violation> {
     let wrong = state.members.iter().filter(|(_, member)| member.retired > member.incarnation);
@@ -120,7 +120,7 @@ pub fn retired_was_handed_out(state: &ClusterState) -> Vec<Violation> {
         .collect()
 }
 
-/// Every partition is held by distinct members, and by at least one.
+/// Checks that every partition is placed on one or more distinct members.
 #[must_use]
 pub fn placement_names_members(state: &ClusterState) -> Vec<Violation> {
     let partitions = state.facts.as_ref().map_or(0, |facts| facts.partitions);
@@ -146,7 +146,6 @@ pub fn placement_names_members(state: &ClusterState) -> Vec<Violation> {
     all
 }
 
-/// Policies have unique names, and users are filed under theirs.
 #[must_use]
 pub fn access_names_are_unique(state: &ClusterState) -> Vec<Violation> {
     let names: BTreeSet<_> = state.policies.iter().map(|policy| &policy.name).collect();
@@ -155,12 +154,12 @@ pub fn access_names_are_unique(state: &ClusterState) -> Vec<Violation> {
         all.push(violation("access_names_are_unique", "two policies share a name".to_owned()));
     }
     if state.users.iter().any(|(name, user)| *name != user.username) {
-        all.push(violation("access_names_are_unique", "a user is filed under another name".to_owned()));
+        all.push(violation("access_names_are_unique", "a user is stored under a key that is not its name".to_owned()));
     }
     all
 }
 
-/// The last incarnation handed out to a node never falls.
+/// Checks that a node's last assigned incarnation never decreases.
 #[must_use]
 pub fn incarnations_only_grow(before: &ClusterState, after: &ClusterState) -> Vec<Violation> {
     let fell = after.members.iter().filter(|(node, member)| before.last_incarnation(**node) > member.incarnation);
@@ -171,7 +170,7 @@ pub fn incarnations_only_grow(before: &ClusterState, after: &ClusterState) -> Ve
     .collect()
 }
 
-/// What is retired stays retired, also when the node leaves.
+/// Checks that a retired incarnation stays retired, even after its node is removed.
 #[must_use]
 pub fn retired_never_revives(before: &ClusterState, after: &ClusterState) -> Vec<Violation> {
     let still = |node: NodeId| after.fences().find(|(n, _)| *n == node).map(|(_, retired)| retired);
@@ -182,7 +181,7 @@ pub fn retired_never_revives(before: &ClusterState, after: &ClusterState) -> Vec
         .collect()
 }
 
-/// Neither log position nor cluster time run backwards.
+/// Checks that the applied index and the cluster time never decrease.
 #[must_use]
 pub fn positions_only_grow(before: &ClusterState, after: &ClusterState) -> Vec<Violation> {
     if after.applied >= before.applied && after.time >= before.time {
@@ -193,7 +192,7 @@ pub fn positions_only_grow(before: &ClusterState, after: &ClusterState) -> Vec<V
     vec![violation("positions_only_grow", detail)]
 }
 
-/// A cluster once formed keeps what it was founded with.
+/// Checks that the settings fixed at bootstrap never change.
 #[must_use]
 pub fn founding_never_changes(before: &ClusterState, after: &ClusterState) -> Vec<Violation> {
     if before.facts.is_none() || before.facts == after.facts {
@@ -202,7 +201,7 @@ pub fn founding_never_changes(before: &ClusterState, after: &ClusterState) -> Ve
     vec![violation("founding_never_changes", format!("{:?} became {:?}", before.facts, after.facts))]
 }
 
-/// A node id that has left never returns, and one that was there is still known.
+/// Checks that a removed node id is never reused and that no member disappears without being recorded as removed.
 #[must_use]
 pub fn node_ids_are_never_reused(before: &ClusterState, after: &ClusterState) -> Vec<Violation> {
     let returned = before.departed.keys().filter(|node| !after.departed.contains_key(node));
@@ -211,8 +210,8 @@ pub fn node_ids_are_never_reused(before: &ClusterState, after: &ClusterState) ->
     returned.chain(lost).map(|node| violation("node_ids_are_never_reused", format!("node {node}"))).collect()
 }
 
-/// A node's lease, and the time it has to close its sockets, end before its incarnation is retired. All three are
-/// readings of one ideal clock, in one unit.
+/// Checks that a node's lease and its time to close sockets both end before its incarnation is retired. All three
+/// arguments use one ideal clock and the same unit.
 #[must_use]
 pub fn lease_ends_before_retirement(lease_end: BootTime, closing: u64, retired_at: BootTime) -> Vec<Violation> {
     if lease_end.plus_ms(closing) <= retired_at {
@@ -222,8 +221,8 @@ pub fn lease_ends_before_retirement(lease_end: BootTime, closing: u64, retired_a
     vec![violation("lease_ends_before_retirement", detail)]
 }
 
-/// A dead node is found out within its lease and one second. Counted from the receipt of its last heartbeat; the rest
-/// of that second is left to the proposal and the fences.
+/// Checks that a dead node is detected within the lease duration plus one second after its last heartbeat was received.
+/// That second includes the time to commit the retirement and the fences.
 #[must_use]
 pub fn detection_is_bounded(terms: LeaseTerms) -> Vec<Violation> {
     let latest = terms.retire_after_ms() + terms.tick_interval_ms();
@@ -233,5 +232,5 @@ pub fn detection_is_bounded(terms: LeaseTerms) -> Vec<Violation> {
     vec![violation("detection_is_bounded", format!("{latest} ms for a lease of {} ms", terms.lease_ms()))]
 }
 
-/// What committing a retirement and then a fence in every partition may take.
+/// The time budget for committing a retirement and then a fence in every partition.
 const PROPOSAL_AND_FENCES_MS: u64 = 400;

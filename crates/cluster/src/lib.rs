@@ -1,12 +1,15 @@
-//! The replicated state of the cluster group, and the arithmetic of leases.
+//! The cluster group's replicated state machine and the lease logic.
 //!
-//! Start with [`ClusterState::apply`]: members and their incarnations, placement, accounts and policies change only
-//! through a [`ClusterCommand`] at a log position. Beside it stand the pure rules that shells run on their own:
-//! [`formation::decide`] (may an empty node found a cluster?), [`planner`] and [`rebalance`] (who holds what), [`LeaseTable`] and
-//! [`NodeLease`] (who is dead, who may serve), [`ClusterClock`] (cluster time), [`CompiledPolicies`] (who may do what).
+//! Start with [`ClusterState::apply`]. Members, incarnations, placement, users and policies change only when a
+//! [`ClusterCommand`] from the log is applied. The crate also has pure logic that other crates drive:
 //!
-//! What does not belong here: I/O, clocks, randomness, logging, password hashing, the Raft log itself, and anything
-//! about clients and their claims.
+//! * [`formation::decide`] decides whether a node without data bootstraps a cluster.
+//! * [`planner`] and [`rebalance`] assign replicas to nodes.
+//! * [`LeaseTable`] and [`NodeLease`] decide which nodes are dead and which may serve.
+//! * [`ClusterClock`] tracks cluster time.
+//! * [`CompiledPolicies`] authorizes requests.
+//!
+//! The crate must stay deterministic: it does no I/O or logging and reads no clocks or random numbers.
 
 #![forbid(unsafe_code)]
 

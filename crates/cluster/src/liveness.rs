@@ -1,99 +1,85 @@
-//! What all nodes go by when they judge who is alive: how long leases are, of whom nothing is heard, and which process an
-//! incarnation is. Replicated with the cluster's state, so that neither a change of leader nor another configuration file
-//! makes two nodes reckon differently.
+//! The replicated state for failure detection: the lease duration, the nodes whose heartbeats have stopped, and the
+//! process behind each incarnation. Replication ensures that all nodes agree despite leader changes and different
+//! configuration files.
 
 use crate::{ClusterOutcome, ClusterRefusal, ClusterState, DirectoryId, LeaseTerms, NodeAddresses};
 use rollcall_types::{Incarnation, LogIndex, NodeId, Owner};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
 
-/// A change of [`Liveness`]. Stored: variants and fields are only ever added at the end, under a new format version.
+/// A change to [`Liveness`]. This type is stored: add variants and fields only at the end, and with a new format
+/// version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum LivenessChange {
-    /// Leases are so long from now on. Leaders judge by the longer of this and the one before until
-    /// [`LivenessChange::SettleLease`].
-    SetLease {
-        /// In milliseconds.
-        lease_ms: u32,
-    },
-    /// No lease of the length before is held any more. Proposed by the leader a lease and its margin after the change was
-    /// applied, and never forwarded.
+    /// Sets the lease duration. Until [`LivenessChange::SettleLease`], leaders use the longer of the old and new
+    /// durations to detect failures.
+    SetLease { lease_ms: u32 },
+    /// Records that no node holds a lease with the old duration. The leader proposes it one lease plus margin after the
+    /// change was applied, and never forwards it.
     SettleLease {
-        /// Where the change stands in the log: a later one is not meant.
+        /// The log index of the lease change, so that this command cannot settle a later one.
         changed_at: LogIndex,
     },
-    /// Nothing was heard of the incarnation for a while, and so nothing was acknowledged. Proposed by the leader whose lease
-    /// table said so, in the same term, and never forwarded.
+    /// Starts a silence: a period in which the leader received and acknowledged no heartbeat from the incarnation. The
+    /// leader must propose it in the term in which its lease table returned it, and must not forward it.
     Silent {
-        /// The incarnation.
         owner: Owner,
-        /// One more than the silences that have ended: a proposal that comes late changes nothing.
+        /// The number of ended silences plus one, so that a delayed proposal has no effect.
         number: u64,
-        /// For how long, in milliseconds, when this was proposed. A duration, since no two clocks are compared: whoever applies
-        /// the entry counts on from there.
+        /// The length of the silence when it was proposed. It is a duration because nodes never compare clocks; each
+        /// node keeps counting from when it applies the entry.
         silent_ms: u32,
     },
-    /// It was heard again.
-    Heard {
-        /// The incarnation.
-        owner: Owner,
-        /// The silence that has ended.
-        number: u64,
-    },
-    /// Asks for the node's next incarnation, as [`crate::ClusterChange::RegisterIncarnation`], and says which process asks.
+    /// Ends a silence, because a heartbeat arrived again.
+    Heard { owner: Owner, number: u64 },
+    /// Requests the node's next incarnation like [`crate::ClusterChange::RegisterIncarnation`], and also identifies the
+    /// process.
     Register(Registration),
-    /// An incarnation that was registered without saying so is of this process.
-    Identify {
-        /// The incarnation.
-        owner: Owner,
-        /// Its process.
-        process: Process,
-    },
-    /// The cluster takes over the backup of this one: nodes of it that come back are notified.
+    /// Records the process of an incarnation that was registered without one.
+    Identify { owner: Owner, process: Process },
+    /// Records that this cluster is restored from another cluster's backup, so that returning nodes of the old cluster
+    /// can be notified.
     Succeed {
-        /// The cluster that is no more.
+        /// The id of the old cluster.
         cluster_id: String,
     },
 }
 
-/// What a process says of itself when it asks for an incarnation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Registration {
-    /// The node.
     pub node: NodeId,
-    /// Its data directory.
     pub directory: DirectoryId,
-    /// Where it is reached from now on.
+    /// The node's addresses from now on.
     pub addresses: NodeAddresses,
-    /// The last incarnation of the node that the proposer knows of; zero for none.
+    /// The node's last incarnation known to the proposer, or zero if there is none.
     pub after: Incarnation,
-    /// Which process asks.
     pub process: Process,
 }
 
-/// One start of the program in one place.
+/// Identifies one run of the server in one data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Process {
-    /// Drawn at its start.
+    /// A random number chosen at startup.
     pub number: u64,
-    /// Identifies its machine, boot and lock file. Who holds the lock there knows that
-    /// the process before it has ended; a copy of the directory lies in another place.
+    /// A hash of the machine, the boot and the lock file. A process that holds the same lock knows that the previous
+    /// process has exited. A copy of the directory has a different hash.
     pub place: u64,
-    /// How often the program was started in its directory: an older copy of it counts less.
+    /// How many times the server has started in this directory. An older copy of the directory has a lower count.
     pub starts: u64,
 }
 
-/// What the log says of the times in which nothing was heard of an incarnation.
+/// The log's record of an incarnation's silences, which are periods without heartbeats.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Silence {
-    /// How many have ended.
+    /// The number of silences that have ended.
     pub ended: u64,
-    /// While one lasts: how long it had lasted when it was noted, in milliseconds.
+    /// The length of the ongoing silence when it was recorded, or `None` if there is none.
     pub noted_ms: Option<u32>,
 }
 
 impl Process {
-    /// A process with its random number, in a place that this text identifies.
+    /// Creates an identity from a random number, a text that identifies the machine, boot and lock file, and the start
+    /// count.
     #[must_use]
     pub fn new(number: u64, place: &str, starts: u64) -> Self {
         // 0 is reserved for "not reported".
@@ -102,42 +88,41 @@ impl Process {
 }
 
 impl Silence {
-    /// Number of the one that lasts, or else of the last one.
+    /// Returns the number of the ongoing silence, or of the last one if none is ongoing.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.ended + u64::from(self.noted_ms.is_some())
     }
 }
 
-/// See the module. Stored behind the rest of the state, where there ever was something in it.
+/// The replicated failure detection state. A snapshot stores it after the base state, unless it is unused.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Liveness {
-    /// `None`: the lease that the cluster was founded with.
+    /// `None` if the cluster still uses the lease duration from bootstrap.
     lease: Option<ChangedLease>,
     silences: BTreeMap<NodeId, (Incarnation, Silence)>,
-    /// Of the last incarnation of each node that reported one.
+    /// The process of each node's last incarnation, if the node reported it.
     processes: BTreeMap<NodeId, Process>,
-    /// The cluster whose backup this one has taken over.
+    /// The id of the cluster from whose backup this one was restored.
     predecessor: Option<String>,
 }
 
-/// A lease that was changed after the founding.
+/// A lease duration that was set after bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 struct ChangedLease {
     granted_ms: u32,
-    /// Nobody holds a longer one; never below `granted_ms`.
+    /// The longest lease that any node may still hold. It is never below `granted_ms`.
     longest_ms: u32,
     changed_at: LogIndex,
 }
 
 impl Liveness {
-    /// Whether there never was anything in it.
     #[must_use]
     pub fn is_unused(&self) -> bool {
         *self == Liveness::default()
     }
 
-    /// The incarnations of the node are over up to now: a new one begins, or none.
+    /// Removes the state of a node's earlier incarnations when the node registers again or is removed.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.silences.remove(&node);
         self.processes.remove(&node);
@@ -145,57 +130,55 @@ impl Liveness {
 }
 
 impl ClusterState {
-    /// The state with this beside the rest, as it was stored.
+    /// Attaches the liveness state that was loaded from a snapshot.
     #[must_use]
     pub fn with_liveness(self, liveness: Liveness) -> Self {
         ClusterState { liveness, ..self }
     }
 
-    /// What is agreed on about who is alive.
     #[must_use]
     pub fn liveness(&self) -> &Liveness {
         &self.liveness
     }
 
-    /// The lease that an acknowledgement grants now, in milliseconds; 0 before the cluster is formed.
+    /// Returns the lease duration that an acknowledgement grants now, or 0 before the cluster is bootstrapped.
     #[must_use]
     pub fn granted_lease_ms(&self) -> u32 {
         let founded = self.facts.as_ref().map_or(0, |facts| facts.lease_ms);
         self.liveness.lease.map_or(founded, |lease| lease.granted_ms)
     }
 
-    /// The longest lease that a node may still hold, in milliseconds: what a leader judges by.
+    /// Returns the longest lease that a node may still hold. The leader uses it to detect failures.
     #[must_use]
     pub fn longest_lease_ms(&self) -> u32 {
         self.liveness.lease.map_or(self.granted_lease_ms(), |lease| lease.longest_ms)
     }
 
-    /// Where the last change of the lease stands in the log, while some node may hold a longer one.
+    /// Returns the log index of the last lease change, as long as some node may still hold a longer lease.
     #[must_use]
     pub fn unsettled_lease(&self) -> Option<LogIndex> {
         self.liveness.lease.filter(|lease| lease.longest_ms > lease.granted_ms).map(|lease| lease.changed_at)
     }
 
-    /// What the log says of the incarnation's silences.
+    /// Returns the log's record of the incarnation's periods without heartbeats.
     #[must_use]
     pub fn silence_of(&self, owner: Owner) -> Silence {
         let known = self.liveness.silences.get(&owner.node);
         known.filter(|(incarnation, _)| *incarnation == owner.incarnation).map(|(_, s)| *s).unwrap_or_default()
     }
 
-    /// The process that the node's last incarnation is or was, if it has reported it.
+    /// Returns the process of the node's last incarnation, alive or retired, if the node reported it.
     #[must_use]
     pub fn last_process(&self, node: NodeId) -> Option<Process> {
         self.liveness.processes.get(&node).copied()
     }
 
-    /// The cluster whose backup this one has taken over.
     #[must_use]
     pub fn predecessor(&self) -> Option<&str> {
         self.liveness.predecessor.as_deref()
     }
 
-    /// The process that the incarnation is, if it is alive and has reported it.
+    /// Returns the process of the incarnation, if the incarnation is alive and has reported it.
     #[must_use]
     pub fn process_of(&self, owner: Owner) -> Option<Process> {
         self.liveness.processes.get(&owner.node).copied().filter(|_| self.is_alive(owner))
@@ -235,7 +218,7 @@ impl ClusterState {
     }
 
     fn set_lease(&mut self, lease_ms: u32) -> ClusterOutcome {
-        // Whoever proposes has checked it; a state with another could not be gone by.
+        // The proposer validates the duration. An invalid one is ignored, because it would make the state unusable.
         if lease_ms == self.granted_lease_ms() || LeaseTerms::new(lease_ms).is_err() {
             return ClusterOutcome::Unchanged;
         }
@@ -261,7 +244,7 @@ impl ClusterState {
         if let Some(incarnation) = self.members.get(&node).and_then(crate::Member::alive)
             && before.is_some_and(may_live)
         {
-            // Perhaps the same directory, moved here; perhaps a copy of one that is in use.
+            // The directory was either moved or copied. If it was copied, the original may still be in use.
             return Err(ClusterRefusal::StillAlive { incarnation });
         }
         let outcome = self.register(node, directory, addresses, after)?;
@@ -273,17 +256,19 @@ impl ClusterState {
 impl fmt::Display for LivenessChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            LivenessChange::SetLease { lease_ms } => write!(f, "leases last {lease_ms} ms"),
+            LivenessChange::SetLease { lease_ms } => write!(f, "set the lease to {lease_ms} ms"),
             LivenessChange::SettleLease { changed_at } => {
-                write!(f, "nobody holds the lease of before entry {}", changed_at.0)
+                write!(f, "settle the lease change from entry {}", changed_at.0)
             }
-            LivenessChange::Silent { owner, .. } => write!(f, "nothing is heard of {owner}"),
-            LivenessChange::Heard { owner, .. } => write!(f, "{owner} is heard again"),
+            LivenessChange::Silent { owner, .. } => write!(f, "mark {owner} as unresponsive"),
+            LivenessChange::Heard { owner, .. } => write!(f, "mark {owner} as responsive again"),
             LivenessChange::Register(Registration { node, after, .. }) => {
                 write!(f, "register node {node} after incarnation {after}")
             }
-            LivenessChange::Identify { owner, .. } => write!(f, "{owner} says which process it is"),
-            LivenessChange::Succeed { cluster_id } => write!(f, "this cluster goes on for {cluster_id}"),
+            LivenessChange::Identify { owner, .. } => write!(f, "record the process of {owner}"),
+            LivenessChange::Succeed { cluster_id } => {
+                write!(f, "record that this cluster replaces cluster {cluster_id}")
+            }
         }
     }
 }

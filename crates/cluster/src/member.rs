@@ -1,16 +1,16 @@
-//! A node as the cluster knows it: name, data directory, addresses, incarnations.
+//! A cluster member: its name, data directory, addresses and incarnations.
 
 use rollcall_types::{ClusterTime, Incarnation, NodeName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The identity of a data directory: 16 random bytes, written when the directory is first made and never changed. One
-/// process at a time has it locked.
+/// The identity of a data directory: 16 random bytes that are written when the directory is created and never change.
+/// Only one process at a time holds the directory's lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DirectoryId(pub [u8; 16]);
 
 impl DirectoryId {
-    /// Reads the 32 hexadecimal digits that [`fmt::Display`] writes.
+    /// Parses the 32 hexadecimal digits that [`fmt::Display`] writes.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text.len() != 32 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
@@ -32,43 +32,41 @@ impl fmt::Debug for DirectoryId {
     }
 }
 
-/// Where a node stands and is reached, as `host:port`. Hosts are DNS names where possible: they are resolved again at each dial.
+/// A node's zone and its addresses as `host:port`. Hosts should be DNS names, which are resolved on each connection
+/// attempt.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct NodeAddresses {
-    /// The other nodes dial this.
+    /// The address that other nodes connect to.
     pub mesh: String,
-    /// For clients that are pointed elsewhere, and for the console.
+    /// The MQTT address, used to redirect clients and shown in the console.
     pub mqtt: Option<String>,
     /// The HTTP data plane.
     pub http: Option<String>,
     /// The management listener.
     pub admin: Option<String>,
-    /// The failure domain it stands in, for the placement of replicas.
+    /// The node's failure domain, used for replica placement.
     pub zone: Option<String>,
 }
 
-/// One member of the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Member {
-    /// Stable, unique.
+    /// The node's stable, unique name.
     pub name: NodeName,
-    /// The directory that registered last, or, before any registration, the one it joined with.
+    /// The directory from the last registration, or the directory that the node joined with if it has not registered.
     pub directory: DirectoryId,
-    /// As reported by the last registration.
     pub addresses: NodeAddresses,
-    /// When it became a member.
     pub joined_at: ClusterTime,
-    /// The last incarnation handed out; zero when none was.
+    /// The last assigned incarnation, or zero if there is none.
     pub incarnation: Incarnation,
-    /// All incarnations up to this one are retired for good; never above `incarnation`.
+    /// All incarnations up to this one are permanently retired. It is never above `incarnation`.
     pub retired: Incarnation,
-    /// It is to leave, or was replaced by a node of its name: it gets no incarnation and no replica any more, and is
-    /// removed once it serves nobody and holds nothing.
+    /// True if the member was asked to leave or was replaced by a node with the same name. It receives no new
+    /// incarnations or replicas, and is removed once it is retired and holds no replicas.
     pub leaving: bool,
 }
 
 impl Member {
-    /// The one incarnation that may serve, if there is one. It may still be without a lease.
+    /// Returns the incarnation that is registered and not retired, if any. It may not have a lease yet.
     #[must_use]
     pub fn alive(&self) -> Option<Incarnation> {
         (self.incarnation > self.retired).then_some(self.incarnation)

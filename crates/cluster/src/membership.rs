@@ -1,4 +1,4 @@
-//! Who is a member, under which incarnation, and who holds which partition: how commands change it.
+//! Applies the commands that change members, incarnations and partition placement.
 
 use crate::{
     ClusterOutcome, ClusterRefusal, ClusterState, DirectoryId, MEMBERS_MAX, Member, NodeAddresses, state::too_many,
@@ -42,7 +42,7 @@ impl ClusterState {
             let retired = self.departed.get(&node).ok_or(ClusterRefusal::UnknownMember { node })?;
             return Ok(ClusterOutcome::Retired { up_to: *retired });
         };
-        // Never beyond what was handed out: an incarnation must not be dead before it is born.
+        // Cap at the last assigned incarnation, so that a future incarnation is not retired in advance.
         member.retired = member.retired.max(up_to.min(member.incarnation));
         Ok(ClusterOutcome::Retired { up_to: member.retired })
     }
@@ -64,7 +64,7 @@ impl ClusterState {
             return Ok(ClusterOutcome::Unchanged);
         }
         if before.iter().copied().collect::<BTreeSet<_>>() != distinct {
-            // Until the group has followed, whoever may still vote in it must keep what it holds.
+            // Former replicas may still vote, so they must keep their data until the group confirms the new placement.
             let former = self.moving.entry(partition).or_default();
             former.extend(before);
             former.retain(|node| !distinct.contains(node));
@@ -111,7 +111,8 @@ impl ClusterState {
         Ok(ClusterOutcome::MemberAdded { node })
     }
 
-    /// A member that never registered may be about to, with the directory it joined with.
+    /// Returns true if the node has ever registered. If not, it may be about to register with the directory that it
+    /// joined with, so it must not be replaced.
     fn has_served(&self, node: NodeId) -> bool {
         self.last_incarnation(node) > Incarnation(0)
     }

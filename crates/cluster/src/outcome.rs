@@ -1,169 +1,122 @@
-//! What the proposer of a change hears.
+//! The results that the proposer of a cluster change receives.
 
 use crate::FoundingError;
 use rollcall_types::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// The outcome of one change. Every change may be repeated: a repeat answers the same or that nothing is left to do.
+/// The outcome of one change. Every change may be retried: a retry returns the same outcome or reports that nothing
+/// changed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ClusterOutcome {
-    /// The cluster is founded by this command.
+    /// This command bootstrapped the cluster.
     Formed,
-    /// The cluster had been founded before; nothing changed.
+    /// The cluster was already bootstrapped; nothing changed.
     AlreadyFormed {
-        /// Of the cluster that exists.
         cluster_id: String,
     },
     /// The node has a new incarnation; all earlier ones are retired.
     Registered {
-        /// The new one.
         incarnation: Incarnation,
     },
-    /// The node's incarnations are retired up to this one (at least as far as asked and registered).
+    /// The node's incarnations are retired at least up to the requested one, as far as they were registered.
     Retired {
-        /// The highest retired.
         up_to: Incarnation,
     },
-    /// The node is a member, now or already.
+    /// The node was added or was already a member.
     MemberAdded {
-        /// Its id.
         node: NodeId,
     },
     /// The change took effect.
     Done,
-    /// Nothing was left to do.
     Unchanged,
-    /// Not applied.
     Refused(ClusterRefusal),
-    /// A restore is under way. Since format version 2.
+    /// A restore is in progress. Added in format version 3.
     Restoring {
-        /// Number of the part of the accounts that comes next.
+        /// The number of the next expected part of the access control data.
         next: u32,
     },
 }
 
-/// Why a change was not applied.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum ClusterRefusal {
-    /// There is no cluster yet.
-    #[error("the cluster is not formed yet")]
+    #[error("the cluster is not bootstrapped yet")]
     NotFormed,
-    /// The founding contradicts itself.
-    #[error("the founding is not usable: {0}")]
+    #[error("invalid bootstrap command: {0}")]
     InvalidFounding(FoundingError),
-    /// No such member.
-    #[error("node {node} is no member")]
-    UnknownMember {
-        /// Who.
-        node: NodeId,
-    },
-    /// The command was made before this incarnation was handed out. Look again and retry with it.
-    #[error("incarnation {last} has been handed out meanwhile")]
-    NotTheLast {
-        /// The last one handed out.
-        last: Incarnation,
-    },
-    /// Another data directory (or the member to be removed) may still serve under this incarnation. Retry after its
-    /// lease.
+    #[error("node {node} is not a member")]
+    UnknownMember { node: NodeId },
+    /// The command's `after` is not the last assigned incarnation. Retry with `last`.
+    #[error("the request is out of date; the last assigned incarnation is {last}")]
+    NotTheLast { last: Incarnation },
+    /// This incarnation may still be serving, from another data directory or on the member to be removed. Retry after
+    /// its lease expires.
     #[error("incarnation {incarnation} is still alive")]
-    StillAlive {
-        /// The one alive.
-        incarnation: Incarnation,
-    },
-    /// The member is leaving, or was replaced by another of its name: it serves no more.
+    StillAlive { incarnation: Incarnation },
     #[error("node {node} is leaving the cluster, or was replaced by another node of its name")]
-    Leaving {
-        /// Who.
-        node: NodeId,
-    },
-    /// The name is a member's that has another data directory and has not served yet.
+    Leaving { node: NodeId },
+    /// The name belongs to a member that has a different data directory and has not registered yet.
     #[error("the name belongs to node {node}, which has another data directory")]
-    NameTaken {
-        /// Whose it is.
-        node: NodeId,
-    },
-    /// The data directory is a member's of another name.
+    NameTaken { node: NodeId },
     #[error("the data directory belongs to node {node}, which has another name")]
-    DirectoryTaken {
-        /// Whose it is.
-        node: NodeId,
-    },
-    /// The partition does not exist, or the replicas are not distinct members.
-    #[error("a placement names an existing partition and distinct members")]
+    DirectoryTaken { node: NodeId },
+    #[error("invalid placement: the partition must exist and its replicas must be distinct members")]
     InvalidPlacement,
-    /// The member still holds replicas.
     #[error("the node still holds {partitions} replicas")]
-    HoldsReplicas {
-        /// Of how many partitions.
-        partitions: u16,
-    },
-    /// The last member cannot be removed.
+    HoldsReplicas { partitions: u16 },
     #[error("the last member cannot be removed")]
     LastMember,
-    /// No such user.
     #[error("there is no such user")]
     UnknownUser,
-    /// No such policy.
     #[error("there is no such policy")]
     UnknownPolicy,
-    /// A bound of the state is reached.
-    #[error("there are {limit} already, which is the most")]
-    TooMany {
-        /// The bound.
-        limit: u32,
-    },
-    /// The condition of the change does not hold. Since format version 2, as those below.
-    #[error("the object is not what the condition names")]
+    /// The limit on the number of objects of this kind is reached.
+    #[error("the limit of {limit} has been reached")]
+    TooMany { limit: u32 },
+    /// The change's precondition is not met. This variant and those below were added in format version 2 or later.
+    #[error("the object does not match the precondition")]
     ConditionFailed,
-    /// No such block rule.
     #[error("there is no such block rule")]
     UnknownBlockRule,
-    /// No such token.
     #[error("there is no such token")]
     UnknownToken,
-    /// Nobody would be left to administer the cluster.
-    #[error("the last administrator stays one")]
+    #[error("the last administrator cannot be deleted or demoted")]
     LastAdmin,
-    /// No such authority.
     #[error("there is no such authority")]
     UnknownAuthority,
-    /// No such certificate.
     #[error("there is no such certificate")]
     UnknownCertificate,
-    /// The authority signed certificates that are registered.
-    #[error("certificates that the authority signed are registered")]
+    #[error("the authority is in use by registered certificates; delete them first")]
     AuthorityInUse,
-    /// The certificate is revoked, and stays so.
-    #[error("the certificate is revoked, and stays so")]
+    #[error("the certificate is revoked, which cannot be undone")]
     CertificateRevoked,
-    /// A restore is under way: nobody serves, and nothing else is changed.
-    #[error("a backup is being restored; restore it to its end first")]
+    /// A restore is in progress. No node serves clients, and other changes are rejected.
+    #[error("a backup is being restored; complete the restore first")]
     Restoring,
-    /// Another backup is being restored, or was.
-    #[error("another backup is being restored here, or was; restore this one into a new cluster")]
+    #[error("a different backup is being restored or was restored here; restore this one into a new cluster")]
     OtherRestore,
-    /// There are accounts that a restore would overwrite.
+    /// The cluster has access control data that a restore would overwrite.
     #[error("the cluster is not empty; restore into a new one")]
     NotEmpty,
-    /// The backup is of another number of partitions.
     #[error(
-        "the backup has {wanted} partitions and this cluster {present}; set `partitions` in [cluster] of a new one"
+        "the backup has {wanted} partitions, but this cluster has {present}; restore into a new cluster with \
+         a matching `partitions` in [cluster]"
     )]
     OtherPartitions {
-        /// Of this cluster.
+        /// The number of partitions in this cluster.
         present: u16,
-        /// Of the backup.
+        /// The number of partitions in the backup.
         wanted: u16,
     },
-    /// A member runs an earlier release, which could not read the change. It is not in the log.
+    /// A member runs an earlier release that could not read the change, so the change was not written to the log.
     #[error(
-        "a member runs an earlier release, which cannot do this, or cluster.keep_way_back is set; end the upgrade first"
+        "a member runs an earlier release that does not support this change, or cluster.keep_way_back is set; \
+         finish the upgrade first"
     )]
     OlderMembers,
 }
 
 impl ClusterOutcome {
-    /// The oldest format version that can say it.
+    /// Returns the oldest format version that can encode this outcome.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {

@@ -1,14 +1,14 @@
-//! Who holds what: pure plans, made by the founders or by the controller. A plan travels inside a command, so that
-//! plans may change from version to version.
+//! Computes the initial replica placement and the voters of the cluster group. A plan is stored in the command that
+//! applies it, so the algorithms may change between releases.
 //!
-//! Here: the placement of a new cluster and the voters of the cluster group. Moves between placements are planned by
-//! [`crate::rebalance`]. Carrying a plan out (learner, caught up, voter, removal) belongs to the controller.
+//! [`crate::rebalance`] plans later moves. The controller executes them: it adds a learner, waits until it catches up,
+//! promotes it and removes the old voter.
 
 use rollcall_types::{NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Places each partition on `replicas` distinct nodes, or on all where there are fewer. Replicas are spread so that
-/// their number per node differs by at most 1, and so does the number of preferred leaders (the first replicas).
+/// Places each partition on `replicas` distinct nodes, or on all nodes if there are fewer. The number of replicas per
+/// node differs by at most 1, and so does the number of preferred leaders (the first replicas).
 #[must_use]
 pub fn initial_placement(nodes: &[NodeId], partitions: u16, replicas: u8) -> BTreeMap<PartitionId, Vec<NodeId>> {
     let nodes: Vec<NodeId> = nodes.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
@@ -20,7 +20,7 @@ pub fn initial_placement(nodes: &[NodeId], partitions: u16, replicas: u8) -> BTr
     (0..partitions).map(PartitionId).zip(sets.into_iter().map(named)).collect()
 }
 
-/// How much each node holds so far, and how often two nodes hold the same partition.
+/// Counts the replicas and leaders per node, and the partitions that each pair of nodes shares.
 struct Spread {
     held: Vec<u32>,
     led: Vec<u32>,
@@ -32,8 +32,9 @@ impl Spread {
         Spread { held: vec![0; nodes], led: vec![0; nodes], together: vec![vec![0; nodes]; nodes] }
     }
 
-    /// The least loaded nodes; among equals those that share the fewest partitions with the ones already chosen, so
-    /// that a dead node's load falls on many. The first is the one that leads the least.
+    /// Picks the least loaded nodes for the next partition. Ties go to the nodes that share the fewest partitions with
+    /// those already picked, so that a dead node's load spreads over many nodes. The node that leads the fewest
+    /// partitions comes first.
     fn next_set(&mut self, wanted: usize) -> Vec<usize> {
         let mut set: Vec<usize> = Vec::with_capacity(wanted);
         while set.len() < wanted {
@@ -59,9 +60,9 @@ impl Spread {
     }
 }
 
-/// Moves leadership along chains of partitions from a node that leads two more than another, until none does. With
-/// replicas balanced, a leader for each partition with a difference of at most 1 always exists, and such chains reach
-/// it (no chain left means that the sum of squares is least).
+/// Transfers leadership along chains of partitions until no node leads two more partitions than another. With balanced
+/// replicas such an assignment always exists, and the chains reach it: when no chain remains, the sum of squared leader
+/// counts is minimal.
 fn balance_leaders(sets: &mut [Vec<usize>], nodes: usize) {
     while let Some(chain) = lightening_chain(sets, nodes) {
         for (partition, to) in chain {
@@ -77,8 +78,8 @@ fn balance_leaders(sets: &mut [Vec<usize>], nodes: usize) {
     }
 }
 
-/// Changes of leader (partition, new leader) that take one from a node and give it to one that leads at least two
-/// fewer, passing it on in between.
+/// Finds a chain of leader changes (partition, new leader) that moves one leadership from a node to a node that leads
+/// at least two fewer partitions. The nodes in between keep their counts.
 pub(crate) fn lightening_chain(sets: &[Vec<usize>], nodes: usize) -> Option<Vec<(usize, usize)>> {
     let mut led = vec![0_u32; nodes];
     for leader in sets.iter().filter_map(|set| set.first()) {
@@ -87,7 +88,7 @@ pub(crate) fn lightening_chain(sets: &[Vec<usize>], nodes: usize) -> Option<Vec<
     let mut heavy: Vec<usize> = (0..nodes).collect();
     heavy.sort_by_key(|node| (std::cmp::Reverse(led[*node]), *node));
     for start in heavy {
-        // Breadth first: how each node is reached, by which partition and from whom.
+        // Breadth-first search. Each visited node maps to the partition and the previous node that led to it.
         let mut reached: BTreeMap<usize, (usize, usize)> = BTreeMap::new();
         let mut queue = VecDeque::from([start]);
         while let Some(from) = queue.pop_front() {
@@ -118,8 +119,8 @@ fn chain_to(end: usize, start: usize, reached: &BTreeMap<usize, (usize, usize)>)
     chain
 }
 
-/// How many members of the cluster group vote: all of up to two, three of up to four, five from five on. The others
-/// are learners.
+/// Returns the number of voters in the cluster group: all members if there are at most two, three if there are three or
+/// four, and otherwise five. The other members are learners.
 #[must_use]
 pub fn cluster_group_voter_count(members: usize) -> usize {
     match members {
@@ -129,7 +130,8 @@ pub fn cluster_group_voter_count(members: usize) -> usize {
     }
 }
 
-/// The voters of the cluster group: present ones stay while they are members, the lowest ids fill up.
+/// Chooses the voters of the cluster group. Current voters stay while they are members; the lowest ids fill any
+/// vacancies.
 #[must_use]
 pub fn cluster_group_voters(members: &[NodeId], present: &[NodeId]) -> BTreeSet<NodeId> {
     let members: BTreeSet<NodeId> = members.iter().copied().collect();

@@ -1,44 +1,49 @@
-//! The next move between placements: pure, one partition at a time, so that little is under way at once.
+//! Plans the next placement change, one partition at a time so that little data is in flight. The controller executes
+//! the moves.
 //!
-//! In this order: replicas leave nodes that leave; partitions get the replicas they lack; replicas spread over zones;
-//! replicas per node even out, where that puts no two into one zone; preferred leaders even out, which moves no data.
-//! Repeated until nothing is left to do, which comes to an end: each step clears a leaver, fills a gap, or lowers
-//! (replicas that share a zone, sum of squared loads, sum of squared leaders) in lexicographic order. Carrying a move
-//! out belongs to the controller.
+//! The priorities are:
+//!
+//! 1. Move replicas off leaving nodes.
+//! 2. Add missing replicas.
+//! 3. Spread replicas over zones.
+//! 4. Balance the replicas per node, without putting more replicas into one zone.
+//! 5. Balance the preferred leaders, which moves no data.
+//!
+//! Repeated planning terminates: each step removes a replica from a leaving node, adds a missing replica, or lowers
+//! (replicas that share a zone, sum of squared loads, sum of squared leader counts) in lexicographic order.
 
 use crate::{ClusterState, planner};
 use rollcall_types::{NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How the planner sees a node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Standing {
-    /// Its failure domain; a node without one is a domain of its own.
+    /// The node's failure domain. A node without a zone counts as a separate domain.
     pub zone: Option<String>,
-    /// It serves and stays, so it may be given replicas. Others keep what they hold: they may come back.
+    /// True if the node is alive and not leaving, so it may receive replicas. A node that is down keeps its replicas,
+    /// because it may return.
     pub may_receive: bool,
-    /// It leaves, so it must give up what it holds.
+    /// True if the node is leaving and must give up its replicas.
     pub must_leave: bool,
 }
 
-/// What to plan for.
+/// The input to the rebalancing planner.
 #[derive(Clone, Debug)]
 pub struct Layout<'a> {
     /// All members.
     pub nodes: BTreeMap<NodeId, Standing>,
-    /// Who holds what, as wanted so far.
+    /// The current target replicas of each partition.
     pub placement: &'a BTreeMap<PartitionId, Vec<NodeId>>,
-    /// Replicas wanted for each partition.
     pub wanted: u8,
-    /// Partitions that are still on the way to their placement: nothing is changed there but what leaves.
+    /// The partitions that are still moving. They are changed only to move replicas off leaving nodes.
     pub busy: BTreeSet<PartitionId>,
 }
 
-/// A partition's next placement.
+/// A partition and its new replicas.
 pub type Move = (PartitionId, Vec<NodeId>);
 
 impl<'a> Layout<'a> {
-    /// The layout of a formed cluster; before that, an empty one.
+    /// Builds the layout from the cluster state. It is empty before the cluster is bootstrapped.
     #[must_use]
     pub fn of(state: &'a ClusterState) -> Self {
         let standing = |m: &crate::Member| Standing {
@@ -54,7 +59,7 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// The next move; `None` when nothing is left to do, or nothing can be done now.
+    /// Returns the next move, or `None` if no move is needed or currently possible.
     #[must_use]
     pub fn next_move(&self) -> Option<Move> {
         self.clear_a_leaver(|_| true)
@@ -64,8 +69,8 @@ impl<'a> Layout<'a> {
             .or_else(|| self.even_out_leaders())
     }
 
-    /// As [`Self::next_move`], with at most `moves_max` partitions moving. A move to a member that leaves may never finish, so it
-    /// is redirected even at the limit.
+    /// Like [`Self::next_move`], but lets at most `moves_max` partitions move at once. A move to a leaving member may
+    /// never finish, so it is redirected even at the limit.
     #[must_use]
     pub fn next_move_within(&self, moves_max: usize) -> Option<Move> {
         self.clear_a_leaver(|partition| self.busy.contains(partition))
@@ -79,7 +84,8 @@ impl<'a> Layout<'a> {
             next.remove(place);
             match self.best_for(&next) {
                 Some(node) => next.insert(place, node),
-                // Somebody may come who takes it over. Only where nobody can, the partition does with the others.
+                // Wait if a member could take the replica later. Otherwise the partition continues with its remaining
+                // replicas.
                 None if next.is_empty() || self.may_come(&next) => return None,
                 None => {}
             }
@@ -98,14 +104,14 @@ impl<'a> Layout<'a> {
         })
     }
 
-    /// A replica that shares its zone goes to a zone without one.
+    /// Moves a replica that shares its zone with another replica to a zone that has none.
     fn spread_over_zones(&self) -> Option<Move> {
         self.idle().find_map(|(partition, replicas)| {
             let shared = self.shared_zones(replicas);
             if shared == 0 {
                 return None;
             }
-            // The last first, so that the preferred leader stays where it can.
+            // Try the last replica first, so that the preferred leader moves only if necessary.
             (0..replicas.len()).rev().find_map(|place| {
                 let mut next = replicas.clone();
                 next.remove(place);
@@ -116,7 +122,7 @@ impl<'a> Layout<'a> {
         })
     }
 
-    /// One replica goes from a node to one that holds at least two fewer.
+    /// Moves one replica from a node to a node that holds at least two fewer.
     fn even_out(&self) -> Option<Move> {
         let mut receivers: Vec<NodeId> = self.receivers().collect();
         receivers.sort_by_key(|node| (self.held(*node), *node));
@@ -124,7 +130,7 @@ impl<'a> Layout<'a> {
         givers.sort_by_key(|node| (std::cmp::Reverse(self.held(*node)), *node));
         for to in &receivers {
             for from in givers.iter().filter(|from| self.held(**from) >= self.held(*to) + 2) {
-                // Preferred leaders stay where another partition can move instead.
+                // Prefer to move a replica that is not its partition's preferred leader.
                 let movable = self.idle().filter_map(|(partition, replicas)| {
                     let place = replicas.iter().position(|node| node == from)?;
                     let mut next = replicas.clone();
@@ -147,7 +153,8 @@ impl<'a> Layout<'a> {
         let sets: Vec<Vec<usize>> =
             self.placement.values().map(|replicas| replicas.iter().filter_map(place).collect()).collect();
         let chain = planner::lightening_chain(&sets, nodes.len())?;
-        // The end of the chain first: each step by itself moves the lead to a node that leads fewer, or as many.
+        // Start at the end of the chain, so that each step moves leadership to a node that leads no more partitions
+        // than the old leader.
         let (set, to) = *chain.first()?;
         let partition = *partitions.get(set)?;
         let to = *nodes.get(to)?;
@@ -161,7 +168,7 @@ impl<'a> Layout<'a> {
         self.placement.iter().filter(|(partition, _)| !self.busy.contains(partition))
     }
 
-    /// Whether a member that stays could join these replicas once it serves.
+    /// Returns true if a member that is not leaving could join these replicas once it is alive.
     fn may_come(&self, others: &[NodeId]) -> bool {
         self.nodes.iter().any(|(node, standing)| !standing.must_leave && !others.contains(node))
     }
@@ -178,7 +185,7 @@ impl<'a> Layout<'a> {
         self.placement.values().filter(|replicas| replicas.contains(&node)).count()
     }
 
-    /// Who should join these replicas: a zone of its own first, then the least loaded.
+    /// Picks the node to add to these replicas. It prefers an unused zone, then the lowest load.
     fn best_for(&self, others: &[NodeId]) -> Option<NodeId> {
         self.receivers().filter(|node| !others.contains(node)).min_by_key(|node| {
             let with = [others, &[*node]].concat();
@@ -186,7 +193,7 @@ impl<'a> Layout<'a> {
         })
     }
 
-    /// Replicas beyond the first of each zone.
+    /// Counts the replicas that are in the same zone as an earlier replica.
     fn shared_zones(&self, replicas: &[NodeId]) -> usize {
         let zones: BTreeSet<(Option<&str>, NodeId)> = replicas
             .iter()

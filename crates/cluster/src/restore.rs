@@ -1,8 +1,9 @@
-//! Taking over the accounts of another cluster out of a backup, and what holds while that lasts: nobody serves, nothing
-//! else is changed, and no part counts before all are there.
+//! Restores access control data (users, policies, tokens, certificates and so on) from another cluster's backup. During
+//! a restore, no node serves clients and management changes are rejected. The data takes effect only when all parts
+//! have arrived.
 //!
-//! The parts come under numbers, so that one that arrives late or twice changes nothing. What partitions take over is
-//! their own business; that they have all of it is known to whoever proposes the completion.
+//! Parts are numbered, so a late or duplicate part has no effect. Partitions restore their own data; the proposer of
+//! `Complete` must first verify that they have finished.
 
 use crate::{
     AccessState, Actor, ApiToken, AuditRecord, Authority, BlockRule, ClusterOutcome, ClusterRefusal, ClusterState,
@@ -12,80 +13,67 @@ use rollcall_types::{BackupId, ClusterTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// One step of a restore.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RestoreStep {
-    /// From now on nobody gets an incarnation. Refused where there is anything that would be lost.
+    /// Starts the restore. No incarnations are assigned until it ends. It is rejected if existing data would be lost.
     Begin {
-        /// Which backup.
         backup: BackupId,
-        /// How many partitions the cluster had.
+        /// The number of partitions in the backup.
         partitions: u16,
-        /// Who asks for it.
         by: Actor,
-        /// A random number of this try.
         attempt: u64,
     },
-    /// Some of the accounts. They wait for the completion.
+    /// Stages one part of the access control data until the restore completes.
     Accounts {
-        /// Which backup.
         backup: BackupId,
-        /// From 0, without a gap.
+        /// The part number. Parts are numbered consecutively from 0.
         number: u32,
-        /// The next of them.
         items: Vec<RestoredItem>,
     },
-    /// All partitions have taken over theirs. The accounts are those of the backup now.
+    /// Replaces the access control data with the staged data, after all partitions have restored theirs.
     Complete {
-        /// Which backup.
         backup: BackupId,
-        /// How many parts there were of the accounts.
+        /// The total number of `Accounts` parts.
         accounts: u32,
     },
-    /// A partition turned out not to be empty, and none has taken over anything: all goes on as before. Only by whoever
-    /// began.
+    /// Cancels the restore because a partition was not empty and none has restored any data. Only the attempt that
+    /// began the restore can cancel it.
     Abandon {
-        /// Which backup.
         backup: BackupId,
-        /// The number of the try.
+        /// The attempt id from `Begin`.
         attempt: u64,
     },
 }
 
-/// One object out of a backup. Stored: variants are only ever added at the end.
+/// One object from a backup. This type is stored: add variants only at the end.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum RestoredItem {
-    /// A user.
     User(User),
-    /// The next policy in the order of evaluation.
+    /// The next policy in evaluation order.
     Policy(Policy),
-    /// A block rule.
     BlockRule(BlockRule),
-    /// A token.
     Token(ApiToken),
-    /// A record of a change.
     Audit(AuditRecord),
-    /// A user's keys for SCRAM-SHA-256.
+    /// A user name and that user's SCRAM-SHA-256 keys.
     ScramKeys(String, ScramKeys),
-    /// An authority of clients' certificates.
+    /// A certificate authority with its id.
     Authority(String, Authority),
-    /// A device's certificate.
     Certificate(String, DeviceCertificate),
 }
 
-/// How far a restore is, for ever after it began.
+/// The progress of a restore. It stays in the state after the restore completes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Restore {
     backup: BackupId,
     by: Actor,
     attempt: u64,
-    /// Number of the next part of the accounts.
+    /// The number of the next expected `Accounts` part.
     next: u32,
     waiting: Accounts,
     completed_at: Option<ClusterTime>,
 }
 
-/// What waits for the completion.
+/// The access control data that is staged until the restore completes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 struct Accounts {
     users: BTreeMap<String, User>,
@@ -94,13 +82,12 @@ struct Accounts {
 }
 
 impl Restore {
-    /// Which backup.
     #[must_use]
     pub fn backup(&self) -> BackupId {
         self.backup
     }
 
-    /// When it was completed; `None` while it is under way.
+    /// Returns when the restore completed, or `None` while it is in progress.
     #[must_use]
     pub fn completed_at(&self) -> Option<ClusterTime> {
         self.completed_at
@@ -127,25 +114,24 @@ impl Accounts {
 }
 
 impl ClusterState {
-    /// The restore that is under way or was completed, if there ever was one.
     #[must_use]
     pub fn restore(&self) -> Option<&Restore> {
         self.restore.as_ref()
     }
 
-    /// Whether a restore has begun and is not completed: then nobody serves.
+    /// Returns true while a restore is in progress. No node serves clients during that time.
     #[must_use]
     pub fn is_restoring(&self) -> bool {
         self.restore.as_ref().is_some_and(|restore| restore.completed_at.is_none())
     }
 
-    /// The state with this restore, as it was stored.
+    /// Attaches the restore progress that was loaded from a snapshot.
     #[must_use]
     pub fn with_restore(self, restore: Option<Restore>) -> Self {
         ClusterState { restore, ..self }
     }
 
-    /// The accounts as another cluster takes them over.
+    /// Converts the access control data into the items that another cluster restores.
     pub fn into_restored(self) -> impl Iterator<Item = RestoredItem> {
         let ClusterState { users, policies, access, .. } = self;
         let users = users.into_values().map(RestoredItem::User);
@@ -164,7 +150,6 @@ impl ClusterState {
             .chain(certificates)
     }
 
-    /// What is refused while a restore is under way.
     pub(crate) fn not_restoring(&self) -> Result<(), ClusterRefusal> {
         if self.is_restoring() { Err(ClusterRefusal::Restoring) } else { Ok(()) }
     }
@@ -221,8 +206,8 @@ impl ClusterState {
         Ok(ClusterOutcome::Restoring { next: 0 })
     }
 
-    /// Whether accounts, policies and rules are those that the cluster was founded with. Keys of the first users follow
-    /// the founding; who is drained is no account.
+    /// Returns true if users, policies and rules are unchanged since bootstrap. Drains, leaves and backups are ignored,
+    /// and so are SCRAM keys, which the initial users receive after bootstrap.
     fn has_first_accounts_only(&self) -> bool {
         let AccessState { block_rules, tokens, audit, authorities, certificates, .. } = &self.access;
         let harmless = ["set_scram_keys", "drain", "undrain", "leave", "take_backup"];
@@ -246,7 +231,7 @@ impl ClusterState {
         restore.completed_at = Some(time);
         let by = restore.by.clone();
         let Accounts { mut users, policies, access } = std::mem::take(&mut restore.waiting);
-        // A cluster that had no administrator gets none by this, and still one is left.
+        // If the backup has no administrator, keep the current ones so that operators are not locked out.
         if !users.values().any(|user| user.role == Role::Admin) {
             let admins = self.users.values().filter(|user| user.role == Role::Admin);
             users.extend(admins.map(|user| (user.username.clone(), user.clone())));

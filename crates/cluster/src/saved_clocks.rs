@@ -1,29 +1,28 @@
-//! The clocks of a node's groups as it stores them, and how much time it counts across a restart.
+//! Saves the clocks of a node's groups and accounts for the time that passes during a restart.
 //!
-//! Without a reboot the boot clock has kept counting, and the result is exact. After a reboot only the wall clock knows the
-//! downtime. That gives an estimate, which a leader uses only if no voter has a better or a lower one (`clock`).
+//! Without a reboot, the boot clock keeps counting and the downtime is exact. After a reboot, only the wall clock can
+//! estimate it. A leader uses that estimate only if no voter has an exact time or a lower estimate (`clock`).
 
 use crate::clock::ClockReading;
 use rollcall_types::{BootTime, ClusterTime, GroupId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The longest downtime that a wall clock may claim: seven days. A longer one counts as none, since counting a part of it
+/// The longest downtime accepted from the wall clock: seven days. A longer one is treated as zero, because capping it
 /// would still expire nearly everything.
 pub const DOWNTIME_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// Unchanged clocks are saved this often. It bounds the uptime that is lost if the wall clock is wrong after a reboot.
+/// How often unchanged clocks are saved. It limits the uptime that is lost if the wall clock is wrong after a reboot.
 const SAVE_INTERVAL_MS: u64 = 60_000;
 
-/// A clock that has moved by more than this against the boot clock is saved at once.
+/// A clock that deviates from the boot clock by more than this is saved immediately.
 const DEVIATION_MS_MAX: u64 = 100;
 
 /// A machine's clocks at one moment.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MachineTime {
-    /// Changes whenever the boot clock starts again; `None` if the system does not report one.
+    /// Changes on every reboot. It is `None` if the operating system does not report a boot id.
     pub boot_id: Option<String>,
-    /// See [`BootTime`].
     pub boot_ms: u64,
     /// The wall clock, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
@@ -32,25 +31,22 @@ pub struct MachineTime {
 /// The time between saving the clocks and loading them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Downtime {
-    /// Milliseconds by the boot clock.
+    /// Milliseconds measured with the boot clock.
     Measured(u64),
-    /// Milliseconds by the wall clock.
+    /// Milliseconds estimated with the wall clock.
     Estimated(u64),
-    /// The wall clock went back, or ahead by more than [`DOWNTIME_MS_MAX`].
+    /// The wall clock moved backward, or forward by more than [`DOWNTIME_MS_MAX`].
     Unknown,
 }
 
-/// The readings of all groups at one moment.
+/// The clock readings of all groups at one instant.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SavedClocks {
-    /// When they were read.
     pub at: MachineTime,
-    /// The reading of each group.
     pub readings: BTreeMap<GroupId, ClockReading>,
 }
 
 impl SavedClocks {
-    /// How long ago these were saved.
     #[must_use]
     pub fn downtime(&self, now: &MachineTime) -> Downtime {
         let is_same_boot = now.boot_id.is_some() && now.boot_id == self.at.boot_id;
@@ -61,7 +57,7 @@ impl SavedClocks {
         }
     }
 
-    /// Whether `current` must replace these on disk.
+    /// Returns true if `current` must replace these clocks on disk.
     #[must_use]
     pub fn is_outdated_by(&self, current: &SavedClocks) -> bool {
         let elapsed = BootTime(current.at.boot_ms).since(BootTime(self.at.boot_ms));
@@ -79,7 +75,6 @@ impl SavedClocks {
 }
 
 impl ClockReading {
-    /// What a saved reading says after a downtime.
     #[must_use]
     pub fn after(self, downtime: Downtime) -> ClockReading {
         let later = |time: Option<ClusterTime>, ms| time.map(|time| time.plus_ms(ms));

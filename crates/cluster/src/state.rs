@@ -1,6 +1,6 @@
-//! The replicated state of the cluster group. Deterministic: the same commands in the same order give the same state
-//! on every member and in every version; hence apply checks only what the state relies on, and the syntax of policies
-//! and users is checked by whoever proposes them.
+//! The cluster group's replicated state machine. The same commands in the same order must produce the same state on
+//! every member and in every release. Therefore `apply` checks only the invariants that the state relies on; the
+//! proposer validates the syntax of policies and users.
 
 use crate::{
     AccessState, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, FormedCluster, Founding, InboxGroups,
@@ -10,66 +10,60 @@ use rollcall_types::{ClusterTime, GroupId, Incarnation, LogIndex, NodeId, Owner,
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most members. Part of the replicated rules, as the two below: raising it is a change of format.
+/// All replicas must use the same value, so raising this limit or the two below requires a new format version.
 pub const MEMBERS_MAX: usize = 255;
-/// Most users.
 pub const USERS_MAX: usize = 100_000;
-/// Most policies.
 pub const POLICIES_MAX: usize = 1_000;
 
-/// More than all users, keys, tokens and certificates there can be.
+/// An upper bound on the total number of users, SCRAM keys, tokens and certificates.
 const ADDED_AT_ONCE_MAX: u64 = 1 << 32;
 
-/// What was fixed when the cluster was founded.
+/// The settings that were fixed when the cluster was bootstrapped.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct ClusterFacts {
     /// 32 hexadecimal digits.
     pub cluster_id: String,
-    /// The cluster's name.
     pub name: String,
-    /// Number of partitions.
     pub partitions: u16,
-    /// Replicas wanted for each partition.
     pub replicas: u8,
-    /// The lease that the cluster was founded with, in milliseconds. [`ClusterState::granted_lease_ms`] says the present one.
+    /// The lease duration at bootstrap. [`ClusterState::granted_lease_ms`] returns the current one.
     pub lease_ms: u32,
-    /// Offline records without a session are forgotten after this many seconds.
+    /// How long the record of an offline client without a session is retained, in seconds.
     pub offline_record_keep_s: u32,
-    /// When it was founded.
     pub formed_at: ClusterTime,
 }
 
-/// Members, incarnations, placement, accounts and policies. The default is a cluster not formed yet.
+/// Members, incarnations, placement, users and policies. The default value is a cluster that is not bootstrapped yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterState {
     pub(crate) applied: LogIndex,
     pub(crate) time: ClusterTime,
     pub(crate) facts: Option<ClusterFacts>,
     pub(crate) members: BTreeMap<NodeId, Member>,
-    /// Removed members, with the incarnations that stay retired.
+    /// Removed members, each with its highest retired incarnation.
     pub(crate) departed: BTreeMap<NodeId, Incarnation>,
     pub(crate) placement: BTreeMap<PartitionId, Vec<NodeId>>,
-    /// Partitions whose group has not followed their placement yet, with the former replicas that may still vote.
+    /// Partitions that have not confirmed their placement yet, with the former replicas that may still vote.
     pub(crate) moving: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     pub(crate) users: BTreeMap<String, User>,
     pub(crate) policies: Vec<Policy>,
     pub(crate) access_revision: u64,
-    /// Stored as a section, where there is something in it.
+    /// Stored as a snapshot section, unless empty.
     #[serde(skip)]
     pub(crate) deleted_users: crate::DeletedUsers,
-    /// Stored behind all this, where there is something in it.
+    /// Stored after the serialized fields above, unless empty.
     #[serde(skip)]
     pub(crate) access: AccessState,
-    /// Stored behind that, where there ever was one.
+    /// Stored after `access`, if there was a restore.
     #[serde(skip)]
     pub(crate) restore: Option<Restore>,
-    /// Stored behind that, where there is something in it.
+    /// Stored after `restore`, unless empty.
     #[serde(skip)]
     pub(crate) liveness: Liveness,
-    /// Stored behind that, where there is something in it.
+    /// Stored after `liveness`, unless empty.
     #[serde(skip)]
     pub(crate) real_time: RealTime,
-    /// Stored behind that, once they are founded.
+    /// Stored after `real_time`, once the inbox groups are created.
     #[serde(skip)]
     pub(crate) inbox_groups: Option<InboxGroups>,
     /// Stored as a [`crate::Section`].
@@ -77,9 +71,8 @@ pub struct ClusterState {
     pub(crate) adopted_format: Option<u8>,
 }
 
-/// The door: commands.
+/// Applying commands.
 impl ClusterState {
-    /// Applies the command at this position of the log.
     pub fn apply(&mut self, index: LogIndex, command: ClusterCommand) -> ClusterOutcome {
         self.applied = self.applied.max(index);
         self.time = self.time.max(command.at);
@@ -165,7 +158,7 @@ impl ClusterState {
     }
 }
 
-/// Accounts and policies.
+/// Users and policies.
 impl ClusterState {
     pub(crate) fn put_user(&mut self, user: User) -> Result<ClusterOutcome, ClusterRefusal> {
         match self.users.get(&user.username) {
@@ -181,7 +174,7 @@ impl ClusterState {
     pub(crate) fn delete_user(&mut self, username: &str) -> Result<ClusterOutcome, ClusterRefusal> {
         self.users.remove(username).ok_or(ClusterRefusal::UnknownUser)?;
         self.forget_scram_keys(username);
-        // Earlier releases never apply an entry that follows the adoption.
+        // Earlier releases do not record deletions, but they never apply an entry after the format was adopted.
         if self.adopted_format.is_some() {
             self.deleted_users.record(username, self.real_now());
         }
@@ -196,7 +189,7 @@ impl ClusterState {
             None if policy.ends_list() => self.policies.push(policy),
             None if listed.len() >= POLICIES_MAX => return Err(too_many(POLICIES_MAX)),
             None => {
-                // Behind the default policy, which matches everybody, it would never be asked.
+                // The default policy matches every request, so a policy after it would never be evaluated.
                 let default_is_last = listed.last() == Some(&Policy::default_policy());
                 let end = listed.len() - usize::from(default_is_last);
                 self.policies.insert(end, policy);
@@ -237,39 +230,38 @@ pub(crate) fn too_many(limit: usize) -> ClusterRefusal {
     ClusterRefusal::TooMany { limit: u32::try_from(limit).unwrap_or(u32::MAX) }
 }
 
-/// Questions.
+/// Queries.
 impl ClusterState {
-    /// Position of the last command applied.
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.applied
     }
 
-    /// Time of the last command applied; never runs backwards.
+    /// Returns the time of the last applied command. It never decreases.
     #[must_use]
     pub fn time(&self) -> ClusterTime {
         self.time
     }
 
-    /// What clocks said at the times of this state.
+    /// Returns the mapping from cluster time to real time.
     #[must_use]
     pub fn real_time(&self) -> &RealTime {
         &self.real_time
     }
 
-    /// What clocks said when the last command was proposed.
+    /// Returns the real time at which the last applied command was proposed.
     pub(crate) fn real_now(&self) -> ClusterTime {
         self.real_time.at(self.time)
     }
 
-    /// The state with this beside it, as it was stored.
+    /// Attaches the real-time mapping that was loaded from a snapshot.
     #[must_use]
     pub fn with_real_time(self, real_time: RealTime) -> Self {
         ClusterState { real_time, ..self }
     }
 
-    /// A format version that the log has used already: whoever does not read it could not follow the log. 0 where that is none
-    /// of the later ones.
+    /// Returns a format version that the log already uses, so that every member must be able to read it. Returns 0 if
+    /// the state shows no use of version 4 or later.
     #[must_use]
     pub fn format_version_in_use(&self) -> u8 {
         if let Some(adopted) = self.adopted_format {
@@ -283,13 +275,13 @@ impl ClusterState {
         }
     }
 
-    /// What the cluster was founded with; `None` before.
+    /// Returns the settings fixed at bootstrap, or `None` before bootstrap.
     #[must_use]
     pub fn facts(&self) -> Option<&ClusterFacts> {
         self.facts.as_ref()
     }
 
-    /// What a member's hello announces to newcomers; `None` before the cluster is formed.
+    /// Returns the cluster description that a member sends to new nodes in its `Hello`, or `None` before bootstrap.
     #[must_use]
     pub fn formed(&self) -> Option<FormedCluster> {
         let facts = self.facts.as_ref()?;
@@ -301,93 +293,91 @@ impl ClusterState {
         })
     }
 
-    /// All members by id.
     #[must_use]
     pub fn members(&self) -> &BTreeMap<NodeId, Member> {
         &self.members
     }
 
-    /// One member.
     #[must_use]
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         self.members.get(&node)
     }
 
-    /// The member of that name: a replaced one that is still leaving comes second.
+    /// Returns the member with this name. It prefers the current member to a replaced one that is still leaving.
     #[must_use]
     pub fn member_named(&self, name: &str) -> Option<(NodeId, &Member)> {
         let named = self.members.iter().filter(|(_, member)| member.name.0 == name);
         named.min_by_key(|(_, member)| member.leaving).map(|(id, member)| (*id, member))
     }
 
-    /// Whether the node was a member and is none any more.
+    /// Returns true if the node was removed from the cluster.
     #[must_use]
     pub fn has_departed(&self, node: NodeId) -> bool {
         self.departed.contains_key(&node)
     }
 
-    /// The last incarnation handed out to the node, zero for none: what its next registration names as `after`.
+    /// Returns the node's last assigned incarnation, or zero if there is none. Its next registration must pass this as
+    /// `after`.
     #[must_use]
     pub fn last_incarnation(&self, node: NodeId) -> Incarnation {
         self.members.get(&node).map_or(Incarnation(0), |member| member.incarnation)
     }
 
-    /// Whether this incarnation is registered and not retired.
+    /// Returns true if this incarnation is registered and not retired.
     #[must_use]
     pub fn is_alive(&self, owner: Owner) -> bool {
         self.members.get(&owner.node).and_then(Member::alive) == Some(owner.incarnation)
     }
 
-    /// Registered incarnations that are not retired, by node: what [`crate::LeaseTable::tick`] watches.
+    /// Returns the incarnations that are registered and not retired. [`crate::LeaseTable::tick`] monitors them.
     pub fn alive_incarnations(&self) -> impl Iterator<Item = (NodeId, Incarnation)> + '_ {
         self.members.iter().filter_map(|(node, member)| member.alive().map(|incarnation| (*node, incarnation)))
     }
 
-    /// For each node, removed ones included, the highest retired incarnation: what every partition must have fenced.
+    /// Returns the highest retired incarnation of each node, including removed nodes. Every partition must fence them.
     pub fn fences(&self) -> impl Iterator<Item = (NodeId, Incarnation)> + '_ {
         let members = self.members.iter().map(|(node, member)| (*node, member.retired));
         let departed = self.departed.iter().map(|(node, retired)| (*node, *retired));
         members.chain(departed).filter(|(_, retired)| *retired > Incarnation(0))
     }
 
-    /// Who holds which partition; the first replica is the preferred leader.
+    /// Returns the replicas of each partition. The first replica is the preferred leader.
     #[must_use]
     pub fn placement(&self) -> &BTreeMap<PartitionId, Vec<NodeId>> {
         &self.placement
     }
 
-    /// The replicas of one partition; empty when it does not exist.
     #[must_use]
     pub fn replicas_of(&self, partition: PartitionId) -> &[NodeId] {
         self.placement.get(&partition).map_or(&[], Vec::as_slice)
     }
 
-    /// Partitions whose group or inbox group has not followed their placement yet, with the former replicas that may still vote.
+    /// Returns the partitions whose group or inbox group has not confirmed its placement yet, with the former replicas
+    /// that may still vote.
     #[must_use]
     pub fn moving(&self) -> &BTreeMap<PartitionId, BTreeSet<NodeId>> {
         &self.moving
     }
 
-    /// Whether the node has to keep a replica of the partition: it is to hold one, or its group or inbox group may still count it.
+    /// Returns true if the node must keep its replica of the partition: it is in the placement, or it may still vote in
+    /// the partition's group or inbox group.
     #[must_use]
     pub fn keeps_replica(&self, partition: PartitionId, node: NodeId) -> bool {
         self.replicas_of(partition).contains(&node)
             || self.moving.get(&partition).is_some_and(|former| former.contains(&node))
     }
 
-    /// One user.
     #[must_use]
     pub fn user(&self, username: &str) -> Option<&User> {
         self.users.get(username)
     }
 
-    /// All users by name.
     #[must_use]
     pub fn users(&self) -> &BTreeMap<String, User> {
         &self.users
     }
 
-    /// All policies in the order of evaluation.
+    /// Returns all policies in evaluation order.
     #[must_use]
     pub fn policies(&self) -> &[Policy] {
         match self.policies.split_last() {
@@ -396,29 +386,32 @@ impl ClusterState {
         }
     }
 
-    /// The same as they are stored, with [`Policy::end_of_list`] where there is one: what [`crate::CompiledPolicies`] are
-    /// made of.
+    /// Returns the policies as stored, including any [`Policy::end_of_list`] marker. Use this list to build
+    /// [`crate::CompiledPolicies`].
     #[must_use]
     pub fn stored_policies(&self) -> &[Policy] {
         &self.policies
     }
 
-    /// Grows with every change of accounts, policies and rules.
+    /// Returns a counter that increases with every change to users, policies and other access control data.
     #[must_use]
     pub fn access_revision(&self) -> u64 {
         self.access_revision
     }
 
-    /// Grows with every change that may take a right from somebody or decide otherwise than before, so that caches and
-    /// compiled policies know when they are old, and those who are connected are judged anew. A new user, key, token or
-    /// certificate does neither: while a fleet comes for the first time, nobody is judged for each newcomer.
+    /// Returns a counter that increases with every change that could revoke a permission or alter a decision. An
+    /// increase invalidates caches and compiled policies and triggers reauthorization of connected clients.
+    ///
+    /// Adding a user, key, token or certificate does not increase it, so enrolling a fleet does not reauthorize all
+    /// clients for each new device.
     #[must_use]
     pub fn rights_revision(&self) -> u64 {
-        // Each of these was one change when it was added; one that went was another change.
+        // Each addition increased `access_revision` by one, so subtracting the count cancels it. Deletions still
+        // increase the result.
         let AccessState { scram_keys, tokens, certificates, .. } = &self.access;
         let added = self.users.len() + scram_keys.len() + tokens.len() + certificates.len();
         let restored = u64::from(self.restore().is_some_and(|restore| restore.completed_at().is_some()));
-        // The first users, and those out of a backup, came all with one change.
+        // Bootstrap and restore each add many objects in one revision. The offset keeps the result from decreasing.
         (1 + restored) * ADDED_AT_ONCE_MAX + self.access_revision - added as u64
     }
 }

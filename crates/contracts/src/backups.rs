@@ -1,108 +1,100 @@
-//! Backups of the whole cluster, and taking one over, as the management API sees them.
+//! The interface through which the management API backs up and restores the whole cluster.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 
-/// Pieces of a file, in order.
+/// Yields the chunks of a file in order.
 #[async_trait]
 pub trait FilePieces: Send {
-    /// The next piece; `None` at the end.
+    /// Returns the next chunk, or `None` at the end of the file.
     async fn next(&mut self) -> Option<Result<Bytes, PiecesCut>>;
 }
 
-/// The file does not go on, and is not whole.
+/// The stream failed before the end of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the file breaks off")]
+#[error("the file is truncated")]
 pub struct PiecesCut;
 
-/// Takes backups and takes them over, implemented by `node`.
+/// Creates and restores backups. Implemented by the `node` crate.
 #[async_trait]
 pub trait Backups: Send + Sync + 'static {
-    /// Begins a backup. Each group is read at a position that covers everything acknowledged before this call. Pieces are
-    /// made as they are asked for; where one cannot be made, the file breaks off.
-    ///
-    /// # Errors
-    /// See [`BackupError`].
+    /// Starts a backup. Each group is read at a position that includes everything acknowledged before this call. Chunks
+    /// are produced on demand, and the stream fails if a chunk cannot be produced.
     async fn take(&self) -> Result<Box<dyn FilePieces>, BackupError>;
 
-    /// Takes a backup over into this cluster, which must be empty. Returns once it serves what the backup holds. One that
-    /// breaks off is gone on with when the same backup comes again; until then nobody serves.
-    ///
-    /// # Errors
-    /// See [`RestoreError`].
+    /// Restores a backup into this cluster, which must be empty. Returns once the cluster serves the restored data. An
+    /// interrupted restore resumes when the same backup is sent again; until then, no node serves clients.
     async fn restore(&self, file: Box<dyn FilePieces>, by: &str, source: &str) -> Result<Restored, RestoreError>;
 }
 
-/// What was taken over.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Restored {
-    /// The backup's number.
+    /// The backup's id.
     pub backup: String,
-    /// Name of the cluster it is of.
+    /// Name of the cluster that was backed up.
     pub cluster: String,
-    /// Users, policies, rules, tokens, keys, certificates and records of changes.
+    /// Number of users, policies, rules, tokens, keys, certificates and audit records.
     pub accounts: u64,
-    /// Clients that are known now, all offline.
+    /// Number of restored clients, all of which are offline.
     pub clients: u64,
-    /// Retained messages.
+    /// Number of retained messages.
     pub messages: u64,
-    /// Persistent sessions that had not expired.
+    /// Number of unexpired persistent sessions.
     pub sessions: u64,
-    /// Queued messages that had not expired, once for each session.
+    /// Number of unexpired queued messages, counted once per session.
     pub queued_messages: u64,
 }
 
-/// Why there is no backup. Nothing happened.
+/// Why a backup could not be started. No state was changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BackupError {
-    /// Another one is taken, or taken over, at this node. Retry when it is done, or at another node.
-    #[error("this node takes a backup already, or takes one over")]
+    /// Retry when the running backup or restore has finished, or on another node.
+    #[error("a backup or restore is already in progress on this node")]
     Busy,
-    /// A backup is being taken over: there is no state that could be kept.
+    /// A restore is in progress, so there is no consistent state to back up.
     #[error("a backup is being restored")]
     Restoring,
-    /// No quorum answered in time. Retry later.
+    /// No quorum responded in time. Retry later.
     #[error("no quorum confirmed the state of a group in time")]
     Unavailable,
 }
 
-/// Why a backup was not taken over.
+/// Why a backup was not restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// Another one is taken, or taken over, at this node. Nothing happened.
-    #[error("this node takes a backup already, or takes one over")]
+    /// No state was changed.
+    #[error("a backup or restore is already in progress on this node")]
     Busy,
-    /// It is no backup. Nothing happened.
-    #[error("this is no backup of Rollcall")]
+    /// No state was changed.
+    #[error("the file is not a Rollcall backup")]
     NoBackup,
-    /// A later release wrote it.
-    #[error("a later release took this backup")]
+    #[error("the backup was created by a newer release")]
     Newer,
-    /// It ends too early. What was taken over stays and is not served.
-    #[error("the backup ends before its end")]
+    /// The data restored so far is retained but not served.
+    #[error("the backup is truncated")]
     Cut,
-    /// A checksum does not fit. What was taken over stays and is not served.
+    /// A checksum does not match. The data restored so far is retained but not served.
     #[error("the backup is damaged")]
     Damaged,
-    /// Nothing happened.
-    #[error("the backup is of another number of partitions")]
+    /// No state was changed.
+    #[error("the backup has a different number of partitions than the cluster")]
     OtherPartitions,
-    /// Nothing happened.
-    #[error("the backup holds sessions, and the cluster has no inbox groups")]
+    /// No state was changed.
+    #[error("the backup contains sessions, but the cluster has no inbox groups")]
     NoInboxes,
-    /// Nothing happened.
+    /// No state was changed.
     #[error("the cluster is not empty")]
     NotEmpty,
-    /// The cluster is taking over another backup, or has. Nothing happened.
-    #[error("another backup is being restored, or was")]
+    /// No state was changed.
+    #[error("a different backup is being restored or has been restored")]
     OtherBackup,
-    /// It is this one that was taken over. Nothing happened.
-    #[error("this backup was restored already")]
+    /// No state was changed.
+    #[error("this backup has already been restored")]
     AlreadyRestored,
-    /// A node that cannot be told apart from one that serves did not stop. Nothing was taken over yet; retry.
-    #[error("not all nodes have stopped serving in time")]
+    /// At least one node may still be serving clients. No data has been restored yet. Retry.
+    #[error("not all nodes stopped serving clients in time")]
     StillServing,
-    /// No quorum answered in time. Retrying goes on where it was.
-    #[error("no quorum took over a part in time")]
+    /// No quorum responded in time. A retry resumes the restore.
+    #[error("no quorum committed a part of the backup in time")]
     Unavailable,
 }

@@ -1,5 +1,5 @@
-//! What operators do to one client, from any node: end its connection and its session, see and change what it is subscribed
-//! to.
+//! Operator actions on one client, available from any node: close its connection, delete its session, and list or
+//! change its subscriptions.
 
 use crate::{ClaimError, StatusError};
 use async_trait::async_trait;
@@ -7,75 +7,54 @@ use rollcall_inbox::SessionView;
 use rollcall_types::{ClientId, QoS};
 use std::{num::NonZeroU32, sync::Arc};
 
-/// The broker as the management API sees it.
+/// The management API's interface to the broker.
 #[async_trait]
 pub trait ClientControl: Send + Sync + 'static {
-    /// Ends the client's connection, wherever it is, and with `and_session` its session as well.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
+    /// Closes the client's connection on any node. With `and_session`, also deletes its session.
     async fn kick(&self, client_id: &ClientId, and_session: bool) -> Result<(), ControlError>;
 
-    /// What the client's session is subscribed to, with a connection or without.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
+    /// Returns the subscriptions of the client's session, whether the client is connected or not.
     async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<HeldSubscription>, ControlError>;
 
-    /// Subscribes the session of a connected client, as if the client had asked for it: by its own permission, within its
-    /// limits, with what is retained. Returns once whatever is published afterwards on any node reaches it. True when it is
-    /// new, false when its options were replaced.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
+    /// Adds a subscription for a connected client as if it had sent SUBSCRIBE: the client's permissions and limits
+    /// apply, and it receives retained messages. Returns once later messages from any node will reach the client. The
+    /// result is true for a new subscription and false if the options of an existing one were replaced.
     async fn subscribe_client(
         self: Arc<Self>,
         client_id: &ClientId,
         wanted: HeldSubscription,
     ) -> Result<bool, ControlError>;
 
-    /// Takes a subscription from the client's session.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
+    /// Removes a subscription from the client's session.
     async fn unsubscribe_client(&self, client_id: &ClientId, filter: &str) -> Result<(), ControlError>;
 
-    /// The client's persistent session, with a connection or without.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
+    /// Returns the client's persistent session, whether the client is connected or not.
     async fn persistent_session(&self, client_id: &ClientId) -> Result<PersistentSession, ControlError>;
 
-    /// At most `limit` persistent sessions behind this client id.
-    ///
-    /// # Errors
-    /// When an inbox group does not answer.
+    /// Returns up to `limit` persistent sessions after this client id. Fails if an inbox group does not respond.
     async fn persistent_sessions(&self, after: Option<ClientId>, limit: usize) -> Result<SessionPage, ControlError>;
 }
 
-/// A session in an inbox.
+/// A summary of a session that is stored in an inbox.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PersistentSession {
-    /// The client.
     pub client_id: ClientId,
-    /// Whose it is; empty when anonymous.
+    /// Empty for an anonymous client.
     pub username: Arc<str>,
-    /// How many it has.
     pub subscriptions: usize,
     /// Messages that the client has not acknowledged.
     pub queued_messages: u32,
-    /// Their bytes.
     pub queued_bytes: u64,
-    /// Messages that it has lost to its full queue.
+    /// Messages dropped because the session's queue was full.
     pub dropped_messages: u64,
-    /// Seconds that it outlives a connection; `u32::MAX` for ever.
+    /// The session expiry interval in seconds; `u32::MAX` means that the session never expires.
     pub expiry_s: u32,
-    /// How long it is still kept; `None` while the client is connected.
+    /// `None` while the client is connected.
     pub expires_in_ms: Option<u64>,
 }
 
 impl PersistentSession {
-    /// From the two answers of its inbox group.
+    /// Combines the results of the inbox group's session query and drop count query.
     #[must_use]
     pub fn new(view: SessionView, dropped_messages: u64) -> Self {
         PersistentSession {
@@ -91,55 +70,51 @@ impl PersistentSession {
     }
 }
 
-/// Persistent sessions in the order of their client ids.
+/// A page of persistent sessions, ordered by client id.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SessionPage {
-    /// Those that have not expired.
+    /// Expired sessions are omitted.
     pub sessions: Vec<PersistentSession>,
-    /// There are more behind this client id.
+    /// The client id after which the next page starts; `None` on the last page.
     pub next: Option<ClientId>,
 }
 
-/// One subscription of a session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HeldSubscription {
-    /// The whole filter, `$share/…` included.
+    /// The full filter, including any `$share/…` prefix.
     pub filter: String,
-    /// QoS granted.
+    /// The granted QoS.
     pub qos: QoS,
-    /// Messages that the client publishes itself are left out.
     pub no_local: bool,
-    /// The RETAIN flag comes through as published.
     pub retain_as_published: bool,
-    /// The identifier that the client gave.
     pub subscription_id: Option<NonZeroU32>,
 }
 
-/// Why something was not done to a client, or may not have been.
+/// Why an operator action on a client failed or was not confirmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ControlError {
-    /// The client has no connection, and no session where that would do. Nothing has happened.
+    /// The client is not connected, and has no session if the action needs only a session. No state was changed.
     #[error("the client is not connected")]
     NotConnected,
-    /// The client has no session. Nothing has happened.
+    /// No state was changed.
     #[error("the client has no session")]
     NoSession,
-    /// The session has no such subscription. Nothing has happened.
+    /// No state was changed.
     #[error("the client is not subscribed to this filter")]
     NotSubscribed,
-    /// The client's own account may not subscribe to this. Nothing has happened.
+    /// The client's own user lacks the permission. No state was changed.
     #[error("the client may not subscribe to this filter")]
     NotAuthorized,
-    /// A limit of the client or the instance is reached. Nothing has happened.
-    #[error("a limit of subscriptions is reached")]
+    /// A per-client or instance-wide limit is reached. No state was changed.
+    #[error("a subscription limit is reached")]
     LimitReached,
-    /// Where the client is cannot be known now. Nothing has happened; retry.
+    /// The client's node cannot be determined at the moment. No state was changed; retry.
     #[error("{0}")]
     NoAnswer(#[from] StatusError),
-    /// No quorum, or the node that has the session, answered in time. Retry.
-    #[error("it was not confirmed in time (may have happened: {may_have_happened})")]
+    /// The quorum or the node that holds the session did not respond in time. Retry.
+    #[error("the operation was not confirmed in time (may have been applied: {may_have_happened})")]
     Unavailable {
-        /// It may have happened all the same, or may yet.
+        /// The operation may have been applied, or may still be applied later.
         may_have_happened: bool,
     },
 }

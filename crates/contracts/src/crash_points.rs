@@ -1,16 +1,15 @@
-//! Named points in the program at which a process can be made to die at once, so that a run under faults meets the states
-//! between two steps that no kill from outside would hit. Compiled in only with the feature `mutants`, which no release
-//! has; chosen at start by the environment variable `ROLLCALL_CRASH_AT`, as `name:passes`.
+//! Named points at which the process can be made to abort, so that fault tests reach intermediate states that an
+//! external kill would miss. Compiled only with the `mutants` feature, which releases do not enable. The environment
+//! variable `ROLLCALL_CRASH_AT` selects a point as `name:passes`.
 
 use std::sync::{
     OnceLock,
     atomic::{AtomicU64, Ordering},
 };
 
-/// The point that was chosen.
 struct Chosen {
     name: String,
-    /// The pass at which the process dies, from 1.
+    /// The process aborts when it has reached the point this many times.
     pass: u64,
     passed: AtomicU64,
 }
@@ -26,13 +25,14 @@ fn parse(text: &str) -> Option<Chosen> {
     Some(Chosen { name: name.to_owned(), pass: pass.parse().ok()?, passed: AtomicU64::new(0) })
 }
 
-/// Whether this process is to die somewhere.
+/// Returns true if a crash point is configured for this process.
 #[must_use]
 pub fn is_chosen() -> bool {
     chosen().is_some()
 }
 
-/// The process passes a point: if it is the chosen one and often enough, nothing of the process runs after this.
+/// Marks a crash point. Aborts the process if this is the configured point and it has been reached the configured
+/// number of times.
 pub fn pass(name: &str) {
     let Some(chosen) = chosen().filter(|chosen| chosen.name == name) else { return };
     if chosen.passed.fetch_add(1, Ordering::SeqCst) + 1 == chosen.pass {

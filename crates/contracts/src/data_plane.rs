@@ -1,89 +1,82 @@
-//! What the HTTP data plane asks of the broker: to take a message, and to change a live connection.
+//! The broker operations that the HTTP data plane uses: publishing a message and changing a connection's keep-alive.
 
 use crate::{Account, QueryRefusal, SourceAddress, StatusError};
 use async_trait::async_trait;
 use rollcall_types::{ClientId, Message};
 use std::sync::Arc;
 
-/// The broker as an edge without MQTT connections sees it.
+/// The HTTP gateway's interface to the broker.
 #[async_trait]
 pub trait DataPlane: Send + Sync + 'static {
-    /// Hands a valid message on, by the door that the publishes of MQTT clients take: permission, quota, then whoever
-    /// wants it. Returns once that is decided, which for QoS 1 and 2 is when a client would be sent its PUBACK or PUBREC;
-    /// a message with RETAIN is committed before. Whoever publishes in order awaits one before the next.
-    ///
-    /// # Errors
-    /// When the message is not taken, or nobody knows whether everybody has it: see [`PublishError`].
+    /// Publishes a valid message through the same path as an MQTT publish: permission check, quota, then routing. For
+    /// QoS 1 and 2, returns when an MQTT client would be sent its PUBACK or PUBREC. A message with RETAIN is committed
+    /// first. To preserve order, the caller must await each call before making the next.
     async fn publish(self: Arc<Self>, from: HttpPublisher, message: Message) -> Result<PublishTaken, PublishError>;
 
-    /// Changes the keep-alive of the client's connection, on whichever node that is, and what is on record of it. The
-    /// connection stays.
-    ///
-    /// # Errors
-    /// See [`KeepAliveError`].
+    /// Changes the keep-alive of the client's connection on any node, and updates the recorded value. The connection
+    /// stays open.
     async fn change_keep_alive(&self, client_id: &ClientId, keep_alive_s: u16) -> Result<(), KeepAliveError>;
 }
 
-/// Who publishes. That the account may connect as this client was found out by the edge.
+/// The sender of an HTTP publish. The gateway has already checked that the user may connect with this client id.
 #[derive(Clone, Debug)]
 pub struct HttpPublisher {
-    /// The account.
     pub account: Arc<Account>,
-    /// The client id that policies see. No connection of that client is concerned.
+    /// Used only to evaluate policies. An MQTT connection with this id is not affected.
     pub client_id: ClientId,
-    /// Where the request came from.
     pub source: SourceAddress,
 }
 
-/// The message is taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PublishTaken {
-    /// Somebody wanted it, or may have: of other nodes that is not known.
+    /// A subscription matched, or may have matched: the result on other nodes is not known.
     pub matched: bool,
 }
 
-/// Why a message was not taken, or may not have been.
+/// Why a publish failed or was not confirmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PublishError {
-    /// The account may not publish to this topic, or nobody may. Not applied; do not retry.
+    /// The topic is forbidden for this user or for all users. Not applied; do not retry.
     #[error("not allowed to publish to this topic")]
     NotAuthorized,
-    /// Over the instance's quota, or the node has no grant. Not applied; retry later.
-    #[error("not admitted by the instance's quota: {0:?}")]
+    /// The instance's quota is exceeded, or the node has no quota grant. Not applied; retry later.
+    #[error("rejected by the instance's quota: {0:?}")]
     Quota(QueryRefusal),
-    /// A limit of retained messages is reached. Not applied; do not retry.
-    #[error("a limit of retained messages is reached")]
+    /// Not applied; do not retry.
+    #[error("a retained message limit is reached")]
     RetainedLimit,
     /// A subscriber's queue is full, and the queue policy is `reject`. Retry later.
     #[error("a subscriber's queue is full")]
     QueueFull,
-    /// The node serves nobody now: it is starting, stopping or without a lease. Not applied; retry, or on another node.
-    #[error("this node serves no clients now")]
+    /// The node is starting, stopping or has no lease. Not applied; retry later or on another node.
+    #[error("this node is not serving clients")]
     NotServing,
-    /// What must be committed or found out first could not be, or not every session that matches was reached in time.
-    #[error("the message was not taken by all (may have happened: {may_have_happened})")]
+    /// A required commit or lookup failed, or not every matching session was reached in time.
+    #[error("the publish was not confirmed for all subscribers (may have been applied: {may_have_happened})")]
     Unavailable {
-        /// It may have been committed, or some may have it: a retry may bring it twice.
+        /// The message may have been committed or partly delivered, so a retry may duplicate it.
         may_have_happened: bool,
     },
 }
 
-/// Why a keep-alive was not changed, or may not have been.
+/// Why a keep-alive change failed or was not confirmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum KeepAliveError {
-    /// The client is not connected. Not applied.
+    /// Not applied.
     #[error("the client is not connected")]
     NotConnected,
-    /// The connection has no keep-alive. Not applied; do not retry.
+    /// Not applied; do not retry.
     #[error("the connection has no keep-alive")]
     Off,
-    /// Where the client is cannot be known now. Not applied; retry later.
+    /// The client's node cannot be determined at the moment. Not applied; retry later.
     #[error("{0}")]
     NoAnswer(#[from] StatusError),
-    /// The client's node was not reached, or its change was not committed in time. Retry later.
-    #[error("the client's node did not change it in time (may have happened: {may_have_happened})")]
+    /// The client's node was unreachable, or the change was not committed in time. Retry later.
+    #[error(
+        "the client's node did not confirm the keep-alive change in time (may have been applied: {may_have_happened})"
+    )]
     Unavailable {
-        /// It may have been changed all the same, or may be yet.
+        /// The change may have been applied, or may still be applied later.
         may_have_happened: bool,
     },
 }

@@ -1,47 +1,43 @@
-//! Lease and readiness as the edges see them.
+//! Interfaces for checking the node's lease and readiness, and for changing its log level.
 
 use rollcall_types::{BootTime, Incarnation};
 
-/// The gate that every packet to a client passes at the socket write.
+/// Checks the node's lease before each socket write to a client.
 pub trait LeaseGate: Send + Sync + 'static {
-    /// The lease of this incarnation is valid now. Once it was not, it never is again. Cheap: one clock read and one
-    /// atomic load.
+    /// Returns true if this incarnation's lease is valid. Once it returns false, it does so permanently. Costs one
+    /// clock read and one atomic load.
     fn may_serve(&self, incarnation: Incarnation) -> bool;
 
-    /// The incarnation that serves now, if any.
+    /// Returns the incarnation that is currently serving clients, if any.
     fn serving(&self) -> Option<Incarnation>;
 
-    /// When the current lease runs out, on this machine's boot clock; `None` when there is none.
+    /// Returns when the current lease expires on this machine's boot clock, or `None` without a lease.
     fn valid_until(&self) -> Option<BootTime>;
 
-    /// How long leases last now, in milliseconds.
+    /// Returns the current lease duration in milliseconds.
     fn lease_ms(&self) -> u64;
 
-    /// Now, on the boot clock.
     fn now(&self) -> BootTime;
 }
 
-/// What the program logs, implemented by it.
+/// Reads and changes the log level at run time. Implemented by the server binary.
 pub trait LogLevel: Send + Sync + 'static {
-    /// What is in force: a level, or directives such as `info,rollcall_raft=debug`.
+    /// Returns the active filter: a level, or directives such as `info,rollcall_raft=debug`.
     fn directives(&self) -> String;
 
-    /// From now on these.
-    ///
-    /// # Errors
-    /// A sentence, when they are none; then nothing changes.
+    /// Replaces the log filter. If the directives are invalid, returns an error message and keeps the old filter.
     fn set(&self, directives: &str) -> Result<(), String>;
 }
 
-/// What `/readyz` answers.
+/// Provides the response of `/readyz`.
 pub trait Readiness: Send + Sync + 'static {
-    /// A fresh look.
+    /// Evaluates the node's current readiness.
     fn report(&self) -> ReadinessReport;
 }
 
-/// Joined, caught up, lease valid, no invariant violated; or the reasons why not.
+/// A node is ready if it has joined the cluster, has caught up, holds a valid lease and has violated no invariant.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReadinessReport {
-    /// Empty when ready; otherwise short sentences.
+    /// Human-readable reasons why the node is not ready; empty if it is ready.
     pub not_ready: Vec<String>,
 }

@@ -1,6 +1,7 @@
-//! What the shells ask of the mechanisms, as traits, so that neither knows the other; `node` wires them at start.
+//! Traits that decouple the protocol front ends (MQTT, HTTP) from the cluster services behind them. The `node` crate
+//! connects the two sides at startup.
 //!
-//! What does not belong here: an implementation, a foreign library's type, a decision.
+//! Keep implementations, business logic and third-party types out of this crate.
 
 #![forbid(unsafe_code)]
 

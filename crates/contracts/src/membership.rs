@@ -1,85 +1,75 @@
-//! The cluster's members as the management API sees them.
+//! The management API's interface to cluster membership and partition placement.
 
 use async_trait::async_trait;
 use rollcall_types::{Incarnation, NodeId, NodeName, PartitionId};
 
-/// One member, as this node knows it: possibly behind.
+/// A cluster member according to this node's state, which may be stale.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberView {
-    /// Its id, never used again.
+    /// Node ids are never reused.
     pub id: NodeId,
-    /// Its name.
     pub name: NodeName,
-    /// Its failure domain.
+    /// The node's failure domain.
     pub zone: Option<String>,
-    /// Where other nodes reach it.
+    /// The address at which other nodes reach this member.
     pub mesh: String,
-    /// The incarnation that serves, or may soon; `None` while it is down.
+    /// The incarnation that is serving or about to serve; `None` while the node is down.
     pub alive: Option<Incarnation>,
-    /// It is to leave, or was replaced.
+    /// The member is being removed or was replaced.
     pub leaving: bool,
-    /// It is to serve nobody for now.
+    /// The member was told to stop serving clients temporarily.
     pub draining: bool,
-    /// Partitions it is to hold.
+    /// Number of partitions assigned to the member.
     pub partitions: u16,
-    /// It votes in the cluster group.
+    /// The member is a voter in the cluster group.
     pub votes: bool,
 }
 
-/// One partition, as this node knows it.
+/// A partition according to this node's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionView {
-    /// Which.
     pub partition: PartitionId,
-    /// Who is to hold it; the first is to lead it.
+    /// The nodes assigned to the partition. The first is the preferred leader.
     pub replicas: Vec<NodeId>,
-    /// Its group has not followed its placement yet.
+    /// The Raft group's membership does not match the placement yet.
     pub moving: bool,
-    /// Who leads it, if that is known here.
+    /// `None` if this node does not know the leader.
     pub leader: Option<NodeId>,
-    /// How many entries each of `replicas` lacks, in the same order. Its leader knows; elsewhere all are `None`.
+    /// How many log entries each of `replicas` lags behind, in the same order. All are `None` except on the leader.
     pub lags: Vec<Option<u64>>,
 }
 
 /// Why a request to remove or drain a member failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LeaveError {
-    /// There is no such member.
-    #[error("there is no node of that name")]
+    #[error("no node with that name exists")]
     UnknownNode,
-    /// The cluster refuses; do not retry.
+    /// The cluster rejected the request; do not retry.
     #[error("{0}")]
     Refused(String),
-    /// No quorum answered; whether the request took effect is unknown. Retrying is harmless.
-    #[error("the cluster group did not answer in time")]
+    /// No quorum responded, so the request may or may not have taken effect. Retrying is safe.
+    #[error("the cluster group did not respond in time")]
     Unavailable,
 }
 
-/// Members and placement, implemented by `node`.
+/// Reads and changes cluster membership. Implemented by the `node` crate.
 #[async_trait]
 pub trait Membership: Send + Sync + 'static {
-    /// The name of this node.
     fn me(&self) -> NodeName;
 
-    /// Who leads the cluster group, if that is known here.
+    /// Returns the leader of the cluster group, if this node knows it.
     fn leader(&self) -> Option<NodeId>;
 
-    /// All members by id; empty before the cluster is formed.
+    /// Returns all members ordered by id; empty before the cluster is formed.
     fn members(&self) -> Vec<MemberView>;
 
-    /// All partitions; empty before the cluster is formed.
+    /// Returns all partitions; empty before the cluster is formed.
     fn partitions(&self) -> Vec<PartitionView>;
 
-    /// Tells a member to leave: it hands over what it holds and is removed. Returns once that is decided.
-    ///
-    /// # Errors
-    /// See [`LeaveError`].
+    /// Requests the removal of a member, which first hands over its replicas. Returns once the request is committed.
     async fn leave(&self, name: &str, by: &str, source: &str) -> Result<(), LeaveError>;
 
-    /// Tells a member to serve no clients and to lead nothing until it is told otherwise (`drain` false). Returns once
-    /// that is decided.
-    ///
-    /// # Errors
-    /// See [`LeaveError`].
+    /// Tells a member to stop serving clients and leading groups, or to resume if `drain` is false. Returns once the
+    /// request is committed.
     async fn drain(&self, name: &str, drain: bool, by: &str, source: &str) -> Result<(), LeaveError>;
 }

@@ -1,52 +1,49 @@
-//! Calls between nodes, as what is called sees them.
+//! Interfaces for sending and handling RPCs between nodes.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_types::NodeId;
 use std::time::Duration;
 
-/// One request of a peer. The payload's meaning depends on `kind`, a number of `proto`.
+/// A request from a peer. `kind` determines how the payload is decoded.
 #[derive(Clone, Debug)]
 pub struct PeerCall {
-    /// The peer that sent it, as authenticated on the link.
+    /// The sender, as authenticated on the link.
     pub from: NodeId,
-    /// What is asked (`rollcall_proto::Kind`).
+    /// The request type (`rollcall_proto::Kind`).
     pub kind: u32,
-    /// Raft group concerned; 0 is the cluster group.
+    /// The target Raft group; 0 is the cluster group.
     pub group: u32,
-    /// The encoded request.
     pub payload: Bytes,
-    /// The caller gives up after this many milliseconds.
+    /// The caller's timeout in milliseconds.
     pub deadline_ms: u32,
 }
 
-/// Answers peers. Calls that name the same non-zero lane arrive one after another in the order sent; others run side
-/// by side.
+/// Handles requests from peers. Calls on the same non-zero lane are handled sequentially in send order; all others run
+/// concurrently.
 #[async_trait]
 pub trait PeerHandler: Send + Sync + 'static {
-    /// Answers one call. An `Err` text reaches the caller as [`CallError::Refused`].
+    /// Handles one call. The caller receives an `Err` text as [`CallError::Refused`].
     async fn handle(&self, call: PeerCall) -> Result<Bytes, String>;
 
-    /// Installs a snapshot that a peer has sent whole. Runs on a thread of its own and may keep it busy; the future is dropped
-    /// when the sender gives up.
+    /// Installs a fully received snapshot. Runs on a dedicated thread and may block it. The future is dropped if the
+    /// sender cancels.
     async fn install_snapshot(&self, _from: NodeId, _group: u32, _head: Bytes, _data: Bytes) -> Result<Bytes, String> {
-        Err("this node takes no snapshots".to_owned())
+        Err("this node does not accept snapshots".to_owned())
     }
 
-    /// Answers a node that asks to become a member: the facts it starts with, no longer than a hello, or why it is refused.
-    /// It must not block; the future is dropped when the node gives up.
+    /// Handles a node's request to join the cluster. Returns the node's initial data, which must fit the size limit of
+    /// a hello message, or the reason for rejection. Must not block. The future is dropped if the joining node cancels.
     async fn join(&self, _request: Bytes) -> Result<Bytes, String> {
-        Err("this node takes no members".to_owned())
+        Err("this node does not accept join requests".to_owned())
     }
 }
 
-/// The way to the peers.
+/// Sends requests to other nodes.
 #[async_trait]
 pub trait PeerLinks: Send + Sync + 'static {
-    /// Asks a peer and waits for the answer until the deadline.
-    ///
-    /// # Errors
-    /// See [`CallError`]; it says whether the call was handled.
+    /// Sends a request and waits for the response until the deadline. A [`CallError`] tells whether the peer may have
+    /// handled the request.
     async fn call(
         &self,
         to: NodeId,
@@ -57,10 +54,7 @@ pub trait PeerLinks: Send + Sync + 'static {
         deadline: Duration,
     ) -> Result<Bytes, CallError>;
 
-    /// Sends a snapshot of a group to a peer and waits until it is installed.
-    ///
-    /// # Errors
-    /// See [`CallError`].
+    /// Sends a group's snapshot to a peer and waits until the peer has installed it.
     async fn send_snapshot(
         &self,
         to: NodeId,
@@ -70,23 +64,23 @@ pub trait PeerLinks: Send + Sync + 'static {
         deadline: Duration,
     ) -> Result<Bytes, CallError>;
 
-    /// Whether calls to the peer have a way, as far as is known: a link of this node, or one over a relay.
+    /// Returns true if the peer is believed to be reachable, directly or through a relay.
     fn is_reached(&self, peer: NodeId) -> bool;
 }
 
-/// Why a call to a peer gave no answer.
+/// Why a call to a peer failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CallError {
-    /// No link to the peer: it was not sent. Not applied.
+    /// There is no link to the peer, so the request was not sent.
     #[error("no link to the peer: {0}")]
     Unreachable(String),
-    /// Sent, no answer in time or the link broke: whether it was handled is unknown.
-    #[error("no answer: {0}")]
+    /// The request was sent, but it timed out or the link broke. The peer may or may not have handled it.
+    #[error("no response: {0}")]
     Unknown(String),
-    /// The peer answered that it cannot. Not applied.
+    /// The peer responded with an error. Not applied.
     #[error("refused by the peer: {0}")]
     Refused(String),
-    /// Too many calls wait on the link. Not sent.
-    #[error("the link is full")]
+    /// Too many calls are queued on the link, so the request was not sent.
+    #[error("the link's send queue is full")]
     Full,
 }

@@ -1,66 +1,67 @@
-//! Deliberate faults, which show that the tests would notice them. A release has none: without the features `mutants` and
-//! `simulation`, [`Mutant::is_on`] is the constant `false`.
+//! Deliberate bugs that verify that the tests can detect them. Releases contain none: without the features `mutants`
+//! and `simulation`, [`Mutant::is_on`] is the constant `false`.
 //!
-//! With `mutants`, the variable `ROLLCALL_MUTANT` chooses one for the process. With `simulation`, a thread chooses its own.
+//! With `mutants`, the environment variable `ROLLCALL_MUTANT` selects one for the process. With `simulation`, each
+//! thread selects its own.
 
-/// A rule that is broken on purpose.
+/// A safety or liveness rule that is deliberately broken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mutant {
     /// A node sends to its clients whether or not its lease is valid.
     LeaseIgnored,
-    /// A lease is counted from the acknowledgement's arrival, not from the heartbeat's sending.
+    /// A lease starts when the acknowledgement arrives instead of when the heartbeat was sent.
     LeaseFromAcknowledgement,
-    /// The leader retires an incarnation a lease too early.
+    /// The leader retires an incarnation one lease duration too early.
     FenceBeforeSelfFence,
-    /// A new leader does not wait for the leases that earlier ones granted.
+    /// A new leader does not wait for the leases granted by earlier leaders to expire.
     NewLeaderDoesNotWait,
-    /// A heartbeat of a node that the log calls silent is acknowledged at once.
+    /// A heartbeat is acknowledged immediately although the log marks its node as unresponsive.
     SilentAcknowledged,
-    /// Heartbeats are acknowledged without asking a quorum who leads.
+    /// The leader acknowledges heartbeats without confirming its leadership with a quorum.
     HeartbeatsWithoutQuorum,
-    /// A batch whose outcome is unknown is tried again under new numbers.
+    /// A batch with an unknown outcome is retried with new operation numbers.
     RetryUnderNewNumber,
-    /// Status is answered from the replica here, whatever it has applied.
+    /// Status queries are served from the local replica, however stale it is.
     LocalReads,
-    /// A leader gives read points without asking a quorum whether it still leads.
+    /// The leader issues read points without confirming its leadership with a quorum.
     PointsWithoutQuorum,
-    /// The answer to a question that was sent before serves questions that came later.
+    /// A read point is reused for queries that arrived after it was requested.
     PointReused,
-    /// The claim is released first, and the socket closed a moment later.
+    /// A claim is released shortly before its socket is closed.
     ReleaseBeforeClose,
-    /// The socket of a client that has left is closed first, and its claim released a moment later.
+    /// The socket of a disconnecting client is closed shortly before its claim is released.
     CloseBeforeRelease,
-    /// A displaced connection does not hang up.
+    /// A connection stays open after a takeover.
     DisplacedStays,
-    /// A client is called offline without asking whoever served it when others ended its claim.
+    /// A client whose claim was ended by another node is reported offline without checking with its former owner.
     DisplacedNotAsked,
-    /// Partition leaders never compare the cluster's fences with their own.
+    /// Partition leaders never compare the cluster group's fences with their own.
     FencesForgotten,
-    /// The leader carries out a due will by itself, beside what the feed says.
+    /// The leader publishes a due will itself, in addition to the publish that the feed triggers.
     WillFiredByLeaderToo,
-    /// Due wills are never fired.
+    /// Due wills are never published.
     WillsForgotten,
-    /// After a failed read a follower of a feed reads once more what it had read last.
+    /// After a failed read, a feed reader reads its last entries again.
     FeedReadTwice,
-    /// After a failed read a follower of a feed leaves entries out.
+    /// After a failed read, a feed reader skips entries.
     FeedSkipsOnRetry,
-    /// A replica that starts from its snapshot leaves out the entry that follows it.
+    /// A replica that starts from a snapshot skips the first entry after it.
     EntrySkippedAtRestore,
-    /// A claim is acknowledged when the leader has it, before a quorum has.
+    /// A claim is acknowledged when the leader has it, before a quorum has committed it.
     AcknowledgedBeforeCommit,
-    /// A message for inboxes is acknowledged when it is queued, before a quorum has it.
+    /// A message for inboxes is acknowledged when it is queued, before a quorum has committed it.
     PublishAcknowledgedBeforeCommit,
-    /// Whoever lost its lease never asks for a new incarnation.
+    /// A node that lost its lease never registers a new incarnation.
     NeverRegistersAgain,
-    /// The log is never synced.
+    /// The log is never synced to disk.
     NoSync,
-    /// A restart forgets the vote.
+    /// The Raft vote is lost on restart.
     VoteNotSaved,
 }
 
 #[cfg(feature = "simulation")]
 thread_local! {
-    /// The mutant of the simulation on this thread.
+    /// The mutant selected for the simulation on this thread.
     pub static SIMULATED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
 }
 
@@ -78,7 +79,7 @@ static OF_PROCESS: std::sync::LazyLock<Option<Mutant>> =
     });
 
 impl Mutant {
-    /// Whether this rule is broken here.
+    /// Returns true if this mutant is enabled for the process or the current thread.
     #[inline]
     #[must_use]
     pub fn is_on(self) -> bool {

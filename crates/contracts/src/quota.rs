@@ -1,20 +1,19 @@
-//! A node's part of the instance's quota, as it travels with heartbeats. What does not belong here: who gets how much
-//! (`quota`), and what is done with it (`admission`).
+//! A node's share of the instance's quota, as exchanged in heartbeats. The `quota` crate computes the shares, and the
+//! `admission` crate enforces them.
 
 use crate::Rated;
 use rollcall_types::NodeId;
 
-/// A rate of the whole instance, of which each node has a part.
+/// An instance-wide rate limit that is divided among the nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InstanceRate {
     /// Messages and queries.
     Messages,
-    /// Packets of one kind.
     Packets(Rated),
 }
 
 impl InstanceRate {
-    /// All of them, in the order in which they travel.
+    /// All rates, in wire order.
     pub const ALL: [InstanceRate; 5] = [
         InstanceRate::Messages,
         InstanceRate::Packets(Rated::Connects),
@@ -23,7 +22,7 @@ impl InstanceRate {
         InstanceRate::Packets(Rated::Unsubscribes),
     ];
 
-    /// The key in the section `[limits]`.
+    /// Returns the key in the `[limits]` configuration section.
     #[must_use]
     pub fn limit(self) -> &'static str {
         match self {
@@ -35,7 +34,7 @@ impl InstanceRate {
         }
     }
 
-    /// The name in metrics.
+    /// Returns the name used in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -45,23 +44,21 @@ impl InstanceRate {
     }
 }
 
-/// One of each rate, in the order of [`InstanceRate::ALL`].
+/// One value per rate, in the order of [`InstanceRate::ALL`].
 pub type OfRates<T> = [T; InstanceRate::ALL.len()];
 
-/// What the instance may have only so many of at a time, whichever nodes they are at.
+/// An instance-wide limit on how many of a resource may exist at the same time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CapacityLimit {
-    /// Clients that are connected.
     Connections,
-    /// Subscriptions of sessions.
     Subscriptions,
 }
 
 impl CapacityLimit {
-    /// All of them, in the order in which they travel.
+    /// All capacity limits, in wire order.
     pub const ALL: [CapacityLimit; 2] = [CapacityLimit::Connections, CapacityLimit::Subscriptions];
 
-    /// The name in metrics.
+    /// Returns the name used in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -71,96 +68,94 @@ impl CapacityLimit {
     }
 }
 
-/// One of each level, in the order of [`CapacityLimit::ALL`].
+/// One value per capacity limit, in the order of [`CapacityLimit::ALL`].
 pub type OfCapacities<T> = [T; CapacityLimit::ALL.len()];
 
-/// What a heartbeat says of a level.
+/// A node's usage of one capacity limit, as reported in a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LevelUse {
-    /// How many there may be at this node at most; 0 without a limit.
+    /// The maximum that this node may currently hold; 0 if there is no limit or no grant yet.
     pub at_most: u32,
-    /// How many there are.
+    /// The number that this node currently holds.
     pub held: u32,
-    /// How many more it was asked for lately, taken or not.
+    /// The number of recent requests for more, whether accepted or rejected.
     pub asked: u32,
 }
 
-/// What a heartbeat says of a rate.
+/// A node's usage of one rate limit, as reported in a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct QuotaUse {
-    /// The rate that this node may admit at most, in units a second; 0 for none.
+    /// The maximum rate that this node may currently admit, in units per second; 0 if it has no grant.
     pub in_use: u32,
-    /// The units a second that it was asked for lately, admitted or not.
+    /// The recently requested units per second, whether admitted or rejected.
     pub demand: u32,
 }
 
-/// What the answer brings.
+/// The quota that the leader grants in a heartbeat response.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct QuotaGranted {
-    /// What this node may admit of each rate from now on; `None` where the leader knows no limit.
+    /// The node's new share of each rate; `None` if the leader has no limit for that rate.
     pub rates: OfRates<Option<u32>>,
-    /// How many this node may have of each level from now on; `None` where the leader knows no limit.
+    /// The node's new share of each capacity limit; `None` if the leader has no such limit.
     pub at_a_time: OfCapacities<Option<u32>>,
-    /// What every node has of each rate, to be shown.
+    /// Every node's share of each rate, for display.
     pub parts: OfRates<Vec<QuotaPart>>,
-    /// The same of each level, whether it has a limit or not.
+    /// Every node's share of each capacity, for display. Includes capacities without a limit.
     pub level_parts: OfCapacities<Vec<QuotaPart>>,
 }
 
-/// The node's part, implemented by `node`.
+/// Reports this node's quota usage and applies its grants. Implemented by the `node` crate.
 pub trait QuotaShare: Send + Sync + 'static {
-    /// What the next heartbeat says of each rate; `None` where this node knows no limit. Until that heartbeat is answered,
-    /// or given up, the rate in use does not grow.
+    /// Returns each rate's usage for the next heartbeat; `None` for a rate that has no limit on this node. The rate in
+    /// use does not increase until that heartbeat is acknowledged or abandoned.
     fn report(&self) -> OfRates<Option<QuotaUse>>;
 
-    /// The same of each level, whether it has a limit or not.
+    /// Returns each capacity's usage for the next heartbeat, including capacities without a limit.
     fn report_capacities(&self) -> OfCapacities<LevelUse>;
 
-    /// The lease was renewed, and with it these grants hold from now on. True when one is another than before: then the
-    /// leader is to hear of it soon.
+    /// Applies the grants that came with a lease renewal. Returns true if a grant changed, in which case the leader
+    /// should receive a new report soon.
     fn apply_grant(&self, grant: QuotaGranted) -> bool;
 
-    /// Whether there is a limit and nothing of it here: then no client is served.
+    /// Returns true if a limit exists and this node has no share of it. The node then serves no clients.
     fn is_starved(&self) -> bool;
 
-    /// The lease is over, and so are the grants.
+    /// Revokes all grants because the lease has expired.
     fn revoke(&self);
 }
 
-/// One node's part, as the leader of the cluster group knows it.
+/// One node's share of a limit, according to the leader of the cluster group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuotaPart {
-    /// Whose.
     pub node: NodeId,
-    /// What it was granted last, in units a second; of what is there at a time, its part.
+    /// The node's latest grant: units per second for a rate, or a count for a capacity limit.
     pub granted: u32,
-    /// What it was asked for lately; of what is there at a time, how much it has.
+    /// The node's recent demand for a rate, or its current count for a capacity limit.
     pub demand: u32,
 }
 
-/// The instance's quota at one moment.
+/// The instance's current limits and each node's share of them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct QuotaView {
-    /// By how much one second may go above a rate, in percent.
+    /// How far the usage in a single second may exceed a rate, in percent.
     pub burst_percent: u32,
-    /// That of the messages first.
+    /// The message rate comes first.
     pub limits: Vec<LimitView>,
 }
 
-/// One limit of the instance.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LimitView {
-    /// Its key in the section `[limits]`.
+    /// The key in the `[limits]` configuration section.
     pub name: &'static str,
-    /// 0 where there is none.
+    /// 0 means unlimited.
     pub limit: u32,
-    /// The nodes that the leader has heard of, by id, as its last answer reported it. Of a rate without a limit nothing is
+    /// The nodes' shares from the leader's last response, ordered by node id. Usage of an unlimited rate is not
     /// counted.
     pub parts: Vec<QuotaPart>,
 }
 
-/// The quota as the management API shows it, implemented by `node`.
+/// Provides the quota status to the management API. Implemented by the `node` crate.
 pub trait QuotaBoard: Send + Sync + 'static {
-    /// As this node knows it: no older than a heartbeat while its lease is valid.
+    /// Returns this node's view of the quota. While the lease is valid, the view is at most one heartbeat old.
     fn view(&self) -> QuotaView;
 }

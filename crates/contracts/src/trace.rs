@@ -1,35 +1,36 @@
-//! Requests that are traced: where a trace begins, and how it goes on at another node.
+//! Starts request traces and propagates them between nodes.
 //!
-//! A traced request has a span of `tracing` with the target [`TRACE`]; every other one has [`Span::none`], and everything that is
-//! done for it costs nothing more. What runs within a span finds it by [`present`], so that no call has an argument for it; what is
-//! queued carries it along. What does not belong here: how spans leave the process, which is the business of a [`Tracer`].
+//! A traced request has a `tracing` span with the target [`TRACE`]. All other requests have [`Span::none`] and pay no
+//! tracing cost. Code gets the current span from [`present`] instead of from an argument, and queued work stores its
+//! span. A [`Tracer`] exports the spans.
 
 use std::sync::OnceLock;
 use tracing::Span;
 
-/// The target of all spans that make traces, and of nothing else.
+/// The `tracing` target that is reserved for request trace spans.
 pub const TRACE: &str = "rollcall::trace";
 
-/// Chooses what is traced, and knows how a trace is named between processes: by the `traceparent` of W3C Trace Context.
+/// Samples requests and converts between spans and W3C Trace Context `traceparent` values.
 pub trait Tracer: Send + Sync {
-    /// Whether a request that begins here is traced; `traceparent` is what its asker said, if anything.
+    /// Decides whether to trace a request that starts on this node. `traceparent` is the value that the caller sent, if
+    /// any.
     fn wants(&self, traceparent: Option<&str>) -> bool;
 
-    /// Makes a new span the child of one in another process. Nonsense changes nothing.
+    /// Makes a new span the child of a span in another process. Ignores an invalid `traceparent`.
     fn continues(&self, span: &Span, traceparent: &str);
 
-    /// The name of a span for other processes.
+    /// Returns the `traceparent` value that identifies the span to other processes.
     fn traceparent(&self, span: &Span) -> Option<String>;
 }
 
 static TRACER: OnceLock<Box<dyn Tracer>> = OnceLock::new();
 
-/// Traces the requests of this process from now on; the first tracer counts.
+/// Installs the process-wide tracer. Only the first call has an effect.
 pub fn trace_with(tracer: Box<dyn Tracer>) {
     let _ = TRACER.set(tracer);
 }
 
-/// The span of a request that begins at this node, or none for one that is not traced.
+/// Creates the span of a request that starts on this node, or a disabled span if the request is not sampled.
 pub fn begin(traceparent: Option<&str>, span: impl FnOnce() -> Span) -> Span {
     match TRACER.get() {
         Some(tracer) if tracer.wants(traceparent) => continued(tracer.as_ref(), traceparent, span()),
@@ -37,7 +38,7 @@ pub fn begin(traceparent: Option<&str>, span: impl FnOnce() -> Span) -> Span {
     }
 }
 
-/// The span of what a peer asks within a trace of its own; none where `traceparent` is empty.
+/// Creates a span that continues a peer's trace, or a disabled span if `traceparent` is empty.
 pub fn go_on(traceparent: &str, span: impl FnOnce() -> Span) -> Span {
     match TRACER.get() {
         Some(tracer) if !traceparent.is_empty() => continued(tracer.as_ref(), Some(traceparent), span()),
@@ -52,7 +53,7 @@ fn continued(tracer: &dyn Tracer, traceparent: Option<&str>, span: Span) -> Span
     span
 }
 
-/// The span that the caller runs in, or none where nothing is traced.
+/// Returns the current trace span, or a disabled span outside a traced request.
 #[must_use]
 pub fn present() -> Span {
     if TRACER.get().is_none() {
@@ -62,7 +63,8 @@ pub fn present() -> Span {
     if span.metadata().is_some_and(|metadata| metadata.target() == TRACE) { span } else { Span::none() }
 }
 
-/// A span for what is done once for many that waited: a part of the first traced one, and linked to the others.
+/// Creates one span for work done on behalf of a batch. The span is a child of the first traced request and links to
+/// the others.
 pub fn shared<'a>(of: impl Iterator<Item = &'a Span>, span: impl FnOnce(&Span) -> Span) -> Span {
     let mut traced = of.filter(|span| !span.is_disabled());
     let Some(first) = traced.next() else { return Span::none() };
@@ -73,10 +75,10 @@ pub fn shared<'a>(of: impl Iterator<Item = &'a Span>, span: impl FnOnce(&Span) -
     span
 }
 
-/// Most links of one span.
+/// Maximum number of links per span.
 const LINKS_MAX: usize = 16;
 
-/// What a call to another node says of the span that it is made in; empty where that is none.
+/// Returns the current span's `traceparent` for a call to another node; empty outside a traced request.
 #[must_use]
 pub fn traceparent() -> String {
     let Some(tracer) = TRACER.get() else { return String::new() };

@@ -1,11 +1,11 @@
-//! The processor's own counter. Where a host holds a virtual machine and lets it go on, all clocks within stand still, and a
-//! lease with them; the counter goes on. Where there is none, this is one more clock that stands still.
+//! Reads the CPU's timestamp counter. When a host pauses a virtual machine, the guest's clocks stop, so a lease would
+//! not expire. The counter keeps running. On a machine without such a counter, this is an ordinary clock that stops as
+//! well.
 
-/// Ticks from which their length is reckoned.
+/// Number of ticks used to calculate the duration of a tick.
 const SAMPLE: u64 = 1 << 30;
 const NS_PER_MS: u64 = 1_000_000;
 
-/// See the module.
 pub(crate) struct Counter {
     clock: quanta::Clock,
     ticks_per_ms: u64,
@@ -21,17 +21,17 @@ impl Default for Counter {
 }
 
 impl Counter {
-    /// One by which no time ever passes.
+    /// Returns a counter on which no deadline ever expires.
     pub(crate) fn endless() -> Self {
         Counter { ticks_per_ms: u64::MAX, ..Counter::default() }
     }
 
-    /// The counter now.
+    /// Returns the current value in ticks.
     pub(crate) fn now(&self) -> u64 {
         self.clock.raw()
     }
 
-    /// What it shows so many milliseconds after it showed `from`.
+    /// Returns the value that the counter will have `ms` milliseconds after the value `from`.
     pub(crate) fn after_ms(&self, from: u64, ms: u64) -> u64 {
         from.saturating_add(self.ticks_per_ms.saturating_mul(ms))
     }

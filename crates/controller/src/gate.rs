@@ -1,5 +1,5 @@
-//! The lease of this node's present incarnation, as the gate at the socket write asks for it: the rule of
-//! `cluster::NodeLease`, with its limit mirrored in an atomic, since every packet to a client asks.
+//! The gate that checks the lease of this node's current incarnation before each socket write. `cluster::NodeLease`
+//! implements the rule. The expiry time is mirrored in atomics, because it is checked for every packet to a client.
 
 use crate::counter::Counter;
 use parking_lot::Mutex;
@@ -9,7 +9,7 @@ use rollcall_raft::boot_time;
 use rollcall_types::{BootTime, Incarnation};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Whether this node may serve clients now. While the lease is valid a question costs one clock read and two atomic
+/// Decides whether this node may serve clients. While the lease is valid, a check needs only clock reads and atomic
 /// loads.
 pub struct NodeLeaseGate {
     lease: Mutex<NodeLease>,
@@ -17,20 +17,19 @@ pub struct NodeLeaseGate {
     valid_until: AtomicU64,
     lease_ms: AtomicU64,
     counter: Counter,
-    /// The end of the lease by the processor's counter.
+    /// The expiry time of the lease according to the CPU counter.
     counted_until: AtomicU64,
 }
 
-/// When something was, by all that this machine counts with.
+/// A point in time, according to both the boot clock and the CPU counter.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
-    /// By the boot clock.
     pub boot: BootTime,
     counter: u64,
 }
 
 impl NodeLeaseGate {
-    /// A gate that lets nothing through yet, of a node that is configured with such leases.
+    /// Creates a closed gate with the node's configured lease terms.
     #[must_use]
     pub fn new(terms: LeaseTerms) -> Self {
         NodeLeaseGate {
@@ -43,32 +42,32 @@ impl NodeLeaseGate {
         }
     }
 
-    /// The same for a simulation, whose time the processor's counter does not follow.
+    /// Like [`Self::new`], but ignores the CPU counter, which does not follow simulated time.
     #[must_use]
     pub fn without_counter(terms: LeaseTerms) -> Self {
         NodeLeaseGate { counter: Counter::endless(), ..NodeLeaseGate::new(terms) }
     }
 
-    /// Now.
     #[must_use]
     pub fn now(&self) -> Moment {
         Moment { boot: boot_time(), counter: self.counter.now() }
     }
 
-    /// Begins an incarnation, without a lease yet.
+    /// Starts an incarnation, which has no lease yet.
     pub fn begin(&self, incarnation: Incarnation) {
         let mut lease = self.lease.lock();
         lease.started(incarnation);
         self.mirror(&lease);
     }
 
-    /// An acknowledged heartbeat: a lease of these terms runs from its sending. `false` when the incarnation is over already.
+    /// Renews the lease after an acknowledged heartbeat, counting from the time the heartbeat was sent. Returns `false`
+    /// if the incarnation has already ended.
     pub fn renew(&self, incarnation: Incarnation, sent: Moment, terms: LeaseTerms) -> bool {
         let sent = if Mutant::LeaseFromAcknowledgement.is_on() { self.now() } else { sent };
         let mut lease = self.lease.lock();
         let until = self.counter.after_ms(sent.counter, terms.lease_ms());
         if self.counter.now() >= until {
-            // The answer came after the lease that it grants, though the clocks say otherwise: they stood still.
+            // The CPU counter shows that the granted lease has already expired, even if the other clocks were paused.
             lease.give_up();
         }
         let valid = lease.acknowledged(incarnation, sent.boot, terms, boot_time());
@@ -77,7 +76,7 @@ impl NodeLeaseGate {
         valid
     }
 
-    /// Ends the present incarnation for good, if it is this one.
+    /// Permanently ends `incarnation`, if it is the current one.
     pub fn end(&self, incarnation: Incarnation) {
         let mut lease = self.lease.lock();
         if lease.incarnation() == Some(incarnation) {
@@ -86,13 +85,13 @@ impl NodeLeaseGate {
         self.mirror(&lease);
     }
 
-    /// How long leases last, as the last acknowledgement said.
+    /// Returns the lease terms from the last acknowledgement.
     #[must_use]
     pub fn terms(&self) -> LeaseTerms {
         self.lease.lock().terms()
     }
 
-    /// The lease as it stands. Unlike a question to the gate, this look ends nothing.
+    /// Returns a copy of the lease. Unlike a gate check, this never marks the lease as expired.
     #[must_use]
     pub fn lease(&self) -> NodeLease {
         self.lease.lock().clone()
@@ -118,7 +117,7 @@ impl LeaseGate for NodeLeaseGate {
             // A new incarnation may have begun between the two loads.
             return self.incarnation.load(Ordering::SeqCst) == incarnation.0;
         }
-        // Seen to be over: from here on no acknowledgement revives it.
+        // Record the expiry, so that no later acknowledgement can revive the lease.
         let mut lease = self.lease.lock();
         let now = boot_time();
         if is_counted_out && lease.valid_until().is_some() {

@@ -1,5 +1,5 @@
-//! What this node does while it leads the cluster group: answer heartbeats and retire incarnations. Membership and
-//! placement are walked beside it ([`crate::placement_reconciler`]).
+//! The lease duties of the cluster group's leader: responding to heartbeats and retiring incarnations. Membership and
+//! placement are reconciled concurrently ([`crate::placement_reconciler`]).
 
 use crate::{metrics::RETIRED, placement_reconciler::PlacementReconciler};
 use futures_util::future::join_all;
@@ -27,20 +27,20 @@ use tokio_util::sync::CancellationToken;
 const VIOLATIONS: &str = "rollcall_invariant_violations_total";
 const GRANTED: &str = "rollcall_quota_granted_per_second";
 const GRANTED_AT_A_TIME: &str = "rollcall_quota_granted_at_a_time";
-/// How long the quorum round behind a heartbeat may take.
+/// Timeout for confirming leadership with a quorum before a heartbeat is acknowledged.
 const QUORUM_ROUND: Duration = Duration::from_millis(500);
-/// Longest wait for a retirement to be committed before it is proposed again.
+/// Timeout for committing a retirement, after which it is proposed again.
 const RETIRE_WITHIN: Duration = Duration::from_millis(1000);
 
-/// The leader's duties on this node.
+/// Grants leases and quota shares while this node leads the cluster group.
 pub struct LeaseManager {
     replication: Arc<Replication>,
     table: Mutex<Leading>,
-    /// As this node's file says: what counts until the cluster says something else.
+    /// The lease terms from this node's configuration. They apply until the cluster state specifies others.
     configured: LeaseTerms,
-    /// The instance's limits, in units a second; 0: no limit.
+    /// The cluster-wide rate limits, in units per second. 0 means unlimited.
     limits: OfRates<u32>,
-    /// Whether the grants were ever seen to exceed them.
+    /// True if the grants have ever exceeded a rate limit.
     exceeded: AtomicBool,
 }
 
@@ -49,14 +49,14 @@ struct Leading {
     table: LeaseTable,
     grants: OfRates<GrantTable>,
     level_grants: OfCapacities<GrantTable>,
-    /// What each node has of each level, with a limit or without.
+    /// Each node's share and usage of each capacity, including capacities without a limit.
     levels: OfCapacities<BTreeMap<NodeId, QuotaPart>>,
     began: BootTime,
 }
 
 impl LeaseManager {
-    /// Duties of a node that is configured with leases of this length, with so many units a second of each rate, and
-    /// so many of each level at a time, for the whole instance; 0: no limit.
+    /// Creates a manager with the configured lease terms and the cluster-wide limits: `limits` for rates, in units per
+    /// second, and `levels` for capacities, such as concurrent connections. 0 means unlimited.
     #[must_use]
     pub fn new(
         replication: Arc<Replication>,
@@ -82,14 +82,14 @@ impl LeaseManager {
         LeaseManager { replication, table: Mutex::new(leading), configured, limits, exceeded: AtomicBool::new(false) }
     }
 
-    /// The invariant that was seen not to hold while this node led, if there was one.
+    /// Describes the invariant that was violated while this node was the leader, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&'static str> {
         self.exceeded.load(Ordering::Relaxed).then_some("the invariant quota_is_never_exceeded is violated")
     }
 
-    /// Answers a heartbeat: acknowledged only after a quorum round that began after its receipt, so that a deposed
-    /// leader never prolongs a lease.
+    /// Responds to a heartbeat. The heartbeat is acknowledged only after a quorum check that started after its receipt,
+    /// so that a deposed leader never extends a lease.
     pub async fn answer(&self, from: NodeId, request: &HeartbeatRequest) -> HeartbeatReply {
         let received_at = boot_time();
         let nothing = HeartbeatReply::default();
@@ -120,7 +120,7 @@ impl LeaseManager {
             Handled::Answered(reply) => *reply,
             Handled::Silent(number) => {
                 let heard = ClusterChange::Liveness(Box::new(LivenessChange::Heard { owner, number }));
-                tracing::info!(node = %owner.node, "heard again");
+                tracing::info!(node = %owner.node, "an unresponsive node is sending heartbeats again");
                 match self.replication.cluster().change_in_term(heard, term, QUORUM_ROUND).await {
                     Ok(_) => match self.receive(term, received, request) {
                         Handled::Answered(reply) => *reply,
@@ -132,15 +132,15 @@ impl LeaseManager {
         }
     }
 
-    /// With the state that the quorum round confirmed, or a later one.
+    /// Processes a heartbeat against a cluster state that is at least as new as the confirmed read point.
     fn receive(&self, term: u64, received: Received, request: &HeartbeatRequest) -> Handled {
         let Received { owner, .. } = received;
         let groups = self.replication.groups();
-        // Before the locks: it looks at the replica by itself.
+        // Call this before taking the locks, because it locks the replica itself.
         let read_by_all = self.replication.cluster().read_by_all();
         let applied = groups.cluster().replica().read();
         let mut leading = self.table.lock();
-        // An answer of an earlier term is late: it must not reset what the present term knows.
+        // A heartbeat that was confirmed in an earlier term must not reset the state of the current term.
         if !leading.lead(term) {
             return Handled::Answered(Box::default());
         }
@@ -172,12 +172,12 @@ impl LeaseManager {
             Reception::Silent(number) => return Handled::Silent(number),
             Reception::Refused => base_reply,
             Reception::Retired => {
-                let sentence = format!("{owner} is over; the node must register anew");
+                let sentence = format!("{owner} is retired; the node must register again");
                 HeartbeatReply { answer: Some(heartbeat_reply::Answer::Retired(sentence)), ..base_reply }
             }
             Reception::Acknowledged(_) => {
                 self.replication.cluster().member_reads(owner, request.reads);
-                // An answer without a grant would say that there is no limit.
+                // An acknowledgement without a grant would mean that there is no limit.
                 let granted = self.grant(&mut leading, owner.node, request);
                 match granted.zip(level_grants(&mut leading, owner.node, request)) {
                     Some(((grant, rates), level_grants)) => HeartbeatReply {
@@ -195,7 +195,7 @@ impl LeaseManager {
         Handled::Answered(Box::new(answered))
     }
 
-    /// What the node may use of each rate from now on; `None` for a heartbeat that a newer one has overtaken.
+    /// Returns the node's new share of each rate limit, or `None` if a newer heartbeat has already been processed.
     fn grant(
         &self,
         leading: &mut Leading,
@@ -222,7 +222,8 @@ impl LeaseManager {
         Some((grant, rates.collect::<Option<_>>()?))
     }
 
-    /// Whose grants are over, and whether all of an earlier leader's are; and that the quota is never exceeded.
+    /// Releases the grants of retired incarnations, and those of earlier leaders once they have expired. Also checks
+    /// that the grants do not exceed the rate limits.
     fn look_at_grants(&self, leading: &mut Leading, alive: &[(NodeId, Incarnation)], now: BootTime, lease_ms: u32) {
         let longest = LeaseTerms::new(lease_ms).unwrap_or(self.configured);
         let all_seen_out = now.since(leading.began) > longest.retire_after_ms();
@@ -240,13 +241,14 @@ impl LeaseManager {
         }
         for (level, grants) in CapacityLimit::ALL.into_iter().zip(&mut leading.level_grants) {
             grants.alive(alive.iter().copied(), all_seen_out);
-            // Sessions that move take their subscriptions along: for a moment these count at both nodes.
+            // Capacities are not checked against their limits, because the subscriptions of a moving session briefly
+            // count on both nodes.
             #[allow(clippy::cast_precision_loss)] // far below 2^52
             metrics::gauge!(GRANTED_AT_A_TIME, "level" => level.name()).set(grants.at_most() as f64);
         }
     }
 
-    /// Runs until stopped. Leases are looked at on time whatever a change of membership waits for.
+    /// Checks leases and reconciles placement until stopped. A blocked membership change never delays the lease checks.
     pub async fn run(&self, stop: CancellationToken) {
         let reconciler = PlacementReconciler::new(Arc::clone(&self.replication));
         tokio::join!(self.watch_leases(&stop), reconciler.run(&stop));
@@ -265,7 +267,8 @@ impl LeaseManager {
         }
     }
 
-    /// The silences that last as this node reckons: whoever leads may have met their beginning later.
+    /// Returns how long each unresponsive node has been unresponsive, as measured by this node. The leader may have
+    /// started measuring later.
     pub(crate) fn silences(&self) -> Vec<SilentNode> {
         let (leading, now) = (self.table.lock(), boot_time());
         let silent = |(node, silent): (&NodeId, &Silent)| {
@@ -280,16 +283,16 @@ impl LeaseManager {
         let Some(term) = cluster.handle().leading_term() else {
             let applied = cluster.replica().read();
             let mut leading = self.table.lock();
-            // Looked at again under the lock: a heartbeat may have begun a term meanwhile. The term is remembered, so
-            // that nothing of it counts again.
+            // Check again under the lock, because a heartbeat may have started a new term in the meantime. The old term
+            // number is retained, so that its state cannot become valid again.
             if cluster.handle().leading_term().is_none() {
                 leading.table.stepped_down();
                 leading.table.tick(boot_time(), &applied.state, None);
             }
             return;
         };
-        // Until an entry of its own is applied, a leader does not know all that earlier ones have committed. While its disk hangs,
-        // it proposes nothing.
+        // A leader does not know all commits of earlier leaders until it has applied an entry of its own term. It also
+        // proposes nothing while its disk hangs.
         if cluster.replica().position().term != term || !cluster.handle().is_leader() {
             return;
         }
@@ -309,11 +312,11 @@ impl LeaseManager {
             leading.table.tick(now, &applied.state, earlier_release.then_some(self.configured))
         };
         found.extend(self.real_time());
-        // Side by side: where commits take their time, nobody waits for the end of another.
+        // Propose concurrently, so that one slow commit does not delay the other changes.
         join_all(found.into_iter().map(|change| self.propose(change, term))).await;
     }
 
-    /// `now`, unless a mutant misjudges it.
+    /// Returns `now`, or a deliberately wrong time if a mutant is enabled.
     fn mutated(&self, now: BootTime, term_began: BootTime) -> BootTime {
         if Mutant::FenceBeforeSelfFence.is_on() {
             now.plus_ms(self.configured.lease_ms())
@@ -324,7 +327,8 @@ impl LeaseManager {
         }
     }
 
-    /// What is to be noted of real time; once in any case, so that all know that everybody reads such notes.
+    /// Returns a change that updates the real time offset, if one is needed. The offset is always recorded once, which
+    /// signals that all members can read this kind of change.
     fn real_time(&self) -> Option<ClusterChange> {
         let replica = self.replication.groups().cluster().replica();
         let is_unused = replica.read().state.real_time().is_unused();
@@ -333,25 +337,26 @@ impl LeaseManager {
         self.replication.cluster().writes(change.format_version()).then_some(change)
     }
 
-    /// Only in the term whose lease table said so: a later leader may have prolonged the lease.
+    /// Proposes a change only in the term that decided on it, because a later leader may have extended the lease.
     async fn propose(&self, change: ClusterChange, term: u64) {
         let retires = matches!(change, ClusterChange::Retire { .. });
         match retires {
-            true => tracing::warn!(%change, "a lease is over"),
-            false => tracing::info!(%change, "noted"),
+            true => tracing::warn!(%change, "lease expired; retiring the incarnation"),
+            false => tracing::info!(%change, "proposing a cluster change"),
         }
         match self.replication.cluster().change_in_term(change.clone(), term, RETIRE_WITHIN).await {
             Ok(_) if retires => metrics::counter!(RETIRED).increment(1),
             Ok(_) => {}
-            Err(error) => tracing::warn!(%change, %error, "not committed yet"),
+            Err(error) => tracing::warn!(%change, %error, "the cluster change is not committed yet"),
         }
     }
 }
 
-/// What became of a heartbeat at the table.
+/// The result of processing a heartbeat in the lease table.
 enum Handled {
     Answered(Box<HeartbeatReply>),
-    /// The log has to say first that the node was heard after the silence of this number.
+    /// The log marks the node as unresponsive. The end of the unresponsive period with this number must be committed
+    /// first.
     Silent(u64),
 }
 
@@ -363,7 +368,7 @@ pub(crate) fn silent_node(Owner { node, incarnation }: Owner, number: u64, silen
     SilentNode { node: node.0, incarnation: incarnation.0, number, silent_ms }
 }
 
-/// How many the node may have of each level from now on; `None` for a heartbeat that a newer one has overtaken.
+/// Returns the node's new share of each capacity limit, or `None` if a newer heartbeat has already been processed.
 fn level_grants(leading: &mut Leading, node: NodeId, request: &HeartbeatRequest) -> Option<Vec<LevelGrant>> {
     let incarnation = Incarnation(request.incarnation);
     let levels = leading.level_grants.iter_mut().zip(&mut leading.levels);
@@ -389,7 +394,7 @@ fn parts(grants: &GrantTable) -> Vec<QuotaPart> {
 }
 
 impl Leading {
-    /// A new term of leadership starts every wait afresh. `false` for a term that is over.
+    /// Resets all timers and grants if `term` is new. Returns `false` if `term` has already ended.
     fn lead(&mut self, term: u64) -> bool {
         if term > self.term {
             self.term = term;

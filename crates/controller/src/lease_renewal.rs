@@ -1,4 +1,4 @@
-//! The node's side of a lease: a heartbeat to the cluster group's leader again and again, until the lease is lost.
+//! Renews this node's lease by sending heartbeats to the cluster group's leader, until the lease is lost.
 
 use crate::{
     gate::NodeLeaseGate,
@@ -19,42 +19,41 @@ use tokio_util::sync::CancellationToken;
 /// Why a lease ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeaseEnd {
-    /// It ran out before a renewal was acknowledged.
+    /// The lease expired before a renewal was acknowledged.
     RanOut,
     /// The cluster has retired this incarnation.
     Retired,
-    /// The node gave it up, because its disk has failed or hangs.
+    /// The node gave up the lease because its disk has failed or hangs.
     CannotWrite,
-    /// The node was told to stop keeping it.
+    /// The caller cancelled the renewal.
     Stopped,
 }
 
-/// Looks at the remaining time between two heartbeats.
+/// How many times the lease is checked for expiry per heartbeat interval.
 const LOOKS_PER_HEARTBEAT: u32 = 8;
 
-/// Pause before the next heartbeat where the leader is to hear soon what became of a grant.
+/// Shorter delay before the next heartbeat, used when the leader needs prompt feedback on a quota grant.
 const SOON: Duration = Duration::from_millis(50);
 
-/// Who keeps a lease, and what depends on it.
+/// The inputs for renewing the lease of one incarnation.
 pub struct LeaseRenewal<'a> {
-    /// The groups of this node.
     pub groups: &'a Groups,
-    /// This node's own duties, where it leads.
+    /// Handles the heartbeats while this node is itself the leader.
     pub leases: &'a LeaseManager,
-    /// What every packet asks.
+    /// The gate that every packet to a client must pass.
     pub gate: &'a NodeLeaseGate,
-    /// The node's part of the quota.
+    /// This node's share of the quota.
     pub quota: &'a dyn QuotaShare,
-    /// For whom.
+    /// The incarnation that holds the lease.
     pub owner: Owner,
-    /// The lease that the node is configured with.
+    /// The lease terms from this node's configuration.
     pub configured: LeaseTerms,
-    /// The process that serves.
+    /// The identity of this process.
     pub process: Process,
 }
 
-/// Renews until the lease ends, and with it the grant. `held` turns true with the first acknowledgement that
-/// leaves the node something of the quota.
+/// Renews the lease until it ends, then revokes the quota grant. Sets `held` to true after the first acknowledgement
+/// that grants the node a share of the quota.
 pub async fn renew_lease(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
     let end = tokio::select! {
         biased;
@@ -121,7 +120,7 @@ async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Can
         let lost = if *held.borrow() {
             !gate.may_serve(owner.incarnation)
         } else {
-            // Never held: give up after two leases' time, so that the node registers anew.
+            // If no lease was granted within two lease durations, give up so that the node registers again.
             boot_time().since(begun) > terms.lease_ms() * 2
         };
         if lost {
@@ -131,7 +130,8 @@ async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Can
         }
         #[allow(clippy::cast_precision_loss)]
         remaining.set(gate.valid_until().map_or(0.0, |until| until.since(boot_time()) as f64 / 1000.0));
-        // An unanswered heartbeat is repeated at once, a lost one soon; an acknowledged one has time.
+        // After a leader hint, the heartbeat is repeated immediately. Otherwise the next one follows after the
+        // interval, or earlier if the quota grant needs feedback.
         let pause = if hint.is_some() {
             Duration::ZERO
         } else if soon {
@@ -154,9 +154,8 @@ async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Can
     }
 }
 
-/// What came of one heartbeat.
 enum Beat {
-    /// What the node may use, and how long the lease is.
+    /// Contains the quota grant and the lease terms.
     Acknowledged(Box<QuotaGranted>, LeaseTerms),
     Elsewhere(NodeId),
     Retired,
@@ -198,7 +197,7 @@ async fn heartbeat(renewal: &LeaseRenewal<'_>, sequence: u64, hint: Option<NodeI
     }
 }
 
-/// Asks the cluster group's leader, and notes what it says of the others' lives.
+/// Sends a heartbeat to the cluster group's leader, and records the leader's liveness report on the other nodes.
 async fn ask_leader(
     groups: &Groups,
     leases: &LeaseManager,
@@ -231,23 +230,24 @@ async fn ask_leader(
     reply
 }
 
-/// A leader of an earlier release judges by its own file, which is one of these two where somebody is changing it.
+/// Returns the lease terms to assume for a leader of an older release, which uses its own configuration. During a
+/// configuration change that is either the cluster's value or this node's, so the shorter one is used.
 fn of_earlier_leader(groups: &Groups, configured: LeaseTerms) -> LeaseTerms {
     let founded = LeaseTerms::new(groups.cluster().replica().read().state.granted_lease_ms()).unwrap_or(configured);
     if founded.lease_ms() < configured.lease_ms() { founded } else { configured }
 }
 
-/// Shortest time between two questions to the leader while queries wait for a sign of life.
+/// Minimum delay between liveness requests to the leader while queries wait on a suspected node.
 const DOUBT_PAUSE: Duration = Duration::from_millis(25);
 
-/// Asks the leader now and then who is alive, while nothing else does: a node that serves nobody answers questions, too. Runs
-/// until stopped.
+/// Requests liveness reports from the leader whenever heartbeats do not provide them, because a node that serves no
+/// clients still answers queries. Runs until stopped.
 pub async fn stay_informed(groups: &Groups, leases: &LeaseManager, configured: LeaseTerms, stop: &CancellationToken) {
     loop {
         let terms = {
             let applied = groups.cluster().replica().read();
             let terms = LeaseTerms::new(applied.state.granted_lease_ms()).unwrap_or(configured);
-            // A replica that has applied nothing yet cannot say that leaders send no reports.
+            // A replica that has applied nothing cannot conclude that leaders send no reports.
             if !applied.state.liveness().is_unused() || applied.state.facts().is_none() {
                 groups.living().begin(terms);
             } else if groups.living().signs().awaits_first() {
@@ -267,14 +267,14 @@ pub async fn stay_informed(groups: &Groups, leases: &LeaseManager, configured: L
         {
             continue;
         }
-        // Of no incarnation: nothing is renewed by it.
+        // The request has no incarnation, so it renews no lease.
         let saved_term = groups.cluster().handle().saved_term();
         let request = HeartbeatRequest { node: groups.me().0, saved_term, ..HeartbeatRequest::default() };
         ask_leader(groups, leases, &request, None, every * 2).await;
     }
 }
 
-/// What a leader of an earlier version does not say is no limit of its own.
+/// Converts a reply into a quota grant. A limit that a leader of an older release omits is treated as unlimited.
 fn granted(reply: HeartbeatReply) -> QuotaGranted {
     let shown = |parts: Vec<rollcall_proto::QuotaPart>| {
         let part = |part: rollcall_proto::QuotaPart| QuotaPart {

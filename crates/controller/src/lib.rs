@@ -1,10 +1,12 @@
-//! Leases: how a node keeps the right to serve clients, and how the cluster group's leader takes it from a node that
-//! does not renew.
+//! Manages leases, which give a node the right to serve clients. The cluster group's leader retires a node that does
+//! not renew its lease.
 //!
-//! [`NodeLeaseGate`] is what every packet to a client asks; [`renew_lease`] renews it; [`LeaseManager`] answers
-//! heartbeats and retires incarnations while this node leads the cluster group, and keeps leadership spread. What does
-//! not belong here: the arithmetic of leases (`cluster`), fences of partitions (`raft`), and what a node does when its
-//! lease is over (`serving`).
+//! [`NodeLeaseGate`] checks the lease for every packet to a client, and [`renew_lease`] renews it. [`LeaseManager`]
+//! responds to heartbeats and retires incarnations while this node leads the cluster group. It also reconciles
+//! placement and balances leadership.
+//!
+//! Other crates contain the lease arithmetic (`cluster`), partition fences (`raft`), and a node's reaction to a lost
+//! lease (`serving`).
 
 #![forbid(unsafe_code)]
 

@@ -1,8 +1,9 @@
-//! Walks groups to the members they should have: learner first, then caught up, then voter, and only then is anybody
-//! let go. Every leader does its part, again and again, each step idempotent: a new leader simply goes on.
+//! Moves each group toward its target membership. A new member joins as a learner, catches up and becomes a voter
+//! before any old member is removed. Each leader reconciles its own groups periodically. Every step is idempotent, so a
+//! new leader simply continues.
 //!
-//! The leader of the cluster group also proposes the next move of a replica, and the removal of members that have
-//! left. Which move is next is decided by the pure planner.
+//! The cluster group's leader also proposes the next replica move, which the planner chooses, and the removal of
+//! members that have left.
 
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterState, planner, rebalance::Layout};
 use rollcall_raft::{Ask, GroupHandle, PointAnswer, Replication};
@@ -17,20 +18,21 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// How often the groups are looked at, when nothing changed.
+/// How often the groups are reconciled while the cluster state does not change.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Longest wait for one change of a group's members before it is tried again.
+/// Timeout of one membership change, after which it is retried.
 const CHANGE_WITHIN: Duration = Duration::from_secs(3);
-/// Partitions on their way to another placement at once.
+/// Maximum number of partitions that are moved concurrently.
 const MOVES_AT_ONCE: usize = 2;
-/// A learner that lacks at most so many entries may vote: it has what the snapshot held, and is fed as entries come.
+/// Maximum lag, in entries, at which a learner may become a voter. Such a learner has the snapshot and receives new
+/// entries as they arrive.
 const LAG_MAX: u64 = 1_000;
-/// The same of an inbox group, whose entries are large.
+/// Maximum learner lag in an inbox group, whose entries are large.
 const INBOX_LAG_MAX: u64 = 64;
-/// Who is to lead an inbox group may lack so many entries: while messages flow, some are always on their way.
+/// Maximum lag, in entries, of an inbox group's next leader. While messages flow, some entries are always in flight.
 const INBOX_SUCCESSOR_LAG_MAX: u64 = 4;
 
-/// Walks on behalf of whatever this node leads.
+/// Reconciles the membership and leadership of the groups that this node leads.
 pub(crate) struct PlacementReconciler {
     replication: Arc<Replication>,
     warned_of: AtomicUsize,
@@ -41,7 +43,7 @@ impl PlacementReconciler {
         PlacementReconciler { replication, warned_of: AtomicUsize::new(0) }
     }
 
-    /// Runs until stopped. Inbox groups are walked apart, so that no partition waits for one.
+    /// Runs until stopped. Inbox groups are reconciled in a separate loop, so that they never delay a partition.
     pub(crate) async fn run(&self, stop: &CancellationToken) {
         tokio::join!(self.repeat(|| self.step(), stop), self.repeat(|| self.inbox_step(), stop));
     }
@@ -80,7 +82,7 @@ impl PlacementReconciler {
         }
     }
 
-    /// The group of a partition or an inbox group, if it is led here.
+    /// Reconciles a partition or an inbox group, if this node leads it.
     async fn placed_group(&self, handle: &GroupHandle) {
         let Some(partition) = handle.id().placed_with().filter(|_| handle.is_leader()) else { return };
         let (replicas, unconfirmed, preferred) = {
@@ -96,7 +98,7 @@ impl PlacementReconciler {
         }
         let extra: BTreeSet<NodeId> = handle.members().difference(&target).copied().collect();
         if !extra.is_empty() {
-            return await_change(handle, "let learners go", handle.remove_learners(&extra)).await;
+            return await_change(handle, "remove learners", handle.remove_learners(&extra)).await;
         }
         if unconfirmed && handle.configuration_is_committed() && self.still_leads(handle).await {
             let replicas = target.into_iter().collect();
@@ -105,23 +107,25 @@ impl PlacementReconciler {
                 None => ClusterChange::ConfirmPlacement { partition, replicas },
             };
             if let Err(error) = self.replication.cluster().change(&change, CHANGE_WITHIN).await {
-                tracing::info!(group = %handle.id(), %error, "the placement is reached, but not confirmed yet");
+                tracing::info!(group = %handle.id(), %error, "the group has reached its target placement, but the confirmation is not committed yet");
             }
         }
-        // A node that stops has just given its groups away.
+        // Do not return leadership to a stopping node, which has just transferred it away.
         if self.replication.groups().serves(preferred) {
             self.hand_over(handle, preferred).await;
         }
     }
 
-    /// Former replicas are erased after a confirmation, so a deposed leader must not confirm its outdated voters.
+    /// Confirms this node's leadership with a quorum. Former replicas are erased after a placement is confirmed, so a
+    /// deposed leader must not confirm its outdated voters.
     async fn still_leads(&self, handle: &GroupHandle) -> bool {
         let ask = Ask { group: handle.id(), saved_term: None };
         let answers = self.replication.points().answer(self.replication.groups().me(), &[ask], LOOK_EVERY).await;
         matches!(answers.first(), Some(PointAnswer::Point { .. }))
     }
 
-    /// Gives leadership to this voter, if it can take it.
+    /// Requests a leadership transfer if `to` is a reachable voter that has caught up. Returns true if the transfer was
+    /// requested.
     async fn hand_over(&self, handle: &GroupHandle, to: NodeId) -> bool {
         let groups = self.replication.groups();
         let votes = handle.voter_sets().iter().all(|set| set.contains(&to));
@@ -129,7 +133,7 @@ impl PlacementReconciler {
         to != groups.me() && votes && groups.mesh().is_reached(to) && handle.transfer_leadership(to, lag_max).await
     }
 
-    /// Takes one step towards these voters. True when they are reached.
+    /// Takes one step toward the target voters. Returns true if the group already has exactly these voters.
     async fn to_voters(&self, handle: &GroupHandle, target: &BTreeSet<NodeId>, former_stay_learners: bool) -> bool {
         let groups = self.replication.groups();
         let present = handle.voter_sets();
@@ -146,12 +150,12 @@ impl PlacementReconciler {
         let lag_max = if handle.id().as_inboxes().is_some() { INBOX_LAG_MAX } else { LAG_MAX };
         let me = groups.me();
         let is_reached = |node: &NodeId| *node == me || groups.mesh().is_reached(*node);
-        // The lag of a learner that has died stays small in an idle group.
+        // Also check reachability, because in an idle group the lag of a dead learner stays small.
         let caught_up =
             |node: &NodeId| votes(node) || (is_reached(node) && handle.lag_of(*node).is_some_and(|lag| lag <= lag_max));
         let reached = target.iter().filter(|node| is_reached(node)).count();
         if !target.iter().all(caught_up) || reached * 2 <= target.len() {
-            // A joint configuration is completed in any case, but not towards a new target that lacks the data.
+            // Always complete a pending joint configuration, but do not start one toward voters that lack the data.
             if let [_, pending] = &present[..] {
                 await_change(handle, "change the voters", handle.set_voters(pending, true)).await;
             }
@@ -168,7 +172,7 @@ impl PlacementReconciler {
         false
     }
 
-    /// The cluster group's voters are a few; every other member learns.
+    /// Reconciles the cluster group, in which a few members are voters and all others are learners.
     async fn cluster_group(&self) {
         let groups = self.replication.groups();
         let handle = groups.cluster().handle();
@@ -187,7 +191,7 @@ impl PlacementReconciler {
             await_change(handle, "add a learner", handle.add_learner(*node)).await;
         }
         let mut present: Vec<NodeId> = handle.voter_sets().into_iter().flatten().collect();
-        // Where there are too many, this leader stays, and those that are reached.
+        // If there are too many voters, prefer this leader and then the reachable nodes.
         present.sort_by_key(|node| (*node != groups.me(), !groups.mesh().is_reached(*node), *node));
         let voters = planner::cluster_group_voters(&staying, &present);
         if voters.is_empty() || !self.to_voters(handle, &voters, true).await {
@@ -203,11 +207,11 @@ impl PlacementReconciler {
                 return;
             }
         }
-        // One that has left is fed until it knows, so that it ends by itself.
+        // A removed member keeps receiving the log until it has the entry that removes it, so that it exits by itself.
         let knows = |node: &NodeId| !groups.mesh().is_reached(*node) || handle.lag_of(*node) == Some(0);
         let gone: BTreeSet<NodeId> = members.difference(&all).copied().filter(knows).collect();
         if !gone.is_empty() {
-            await_change(handle, "let members go", handle.remove_learners(&gone)).await;
+            await_change(handle, "remove members", handle.remove_learners(&gone)).await;
         }
     }
 
@@ -215,12 +219,13 @@ impl PlacementReconciler {
         if self.warned_of.swap(members, Ordering::Relaxed) != members && members.is_multiple_of(2) {
             tracing::warn!(
                 members,
-                "an even number of nodes survives no more failures than one node fewer would: add one, or remove one"
+                "an even number of nodes tolerates no more failures than a cluster with one node fewer; add \
+                 or remove a node"
             );
         }
     }
 
-    /// The next move, and the removal of who has left.
+    /// Proposes the next replica move, or the removal of a member that has left.
     async fn plan(&self) {
         let groups = self.replication.groups();
         let handle = groups.cluster().handle();
@@ -232,20 +237,23 @@ impl PlacementReconciler {
         };
         let Some(change) = change else { return };
         match self.replication.cluster().change_in_term(change.clone(), term, CHANGE_WITHIN).await {
-            Ok(ClusterOutcome::Refused(refusal)) => tracing::info!(%change, %refusal, "the plan was overtaken"),
-            Ok(_) => tracing::info!(%change, "planned"),
-            Err(error) => tracing::info!(%change, %error, "planned, but not committed yet"),
+            Ok(ClusterOutcome::Refused(refusal)) => {
+                tracing::info!(%change, %refusal, "the planned change was rejected because the cluster state has changed")
+            }
+            Ok(_) => tracing::info!(%change, "committed a planned change"),
+            Err(error) => tracing::info!(%change, %error, "the planned change is not committed yet"),
         }
     }
 }
 
-/// Who is to lead a group: the first of its replicas that is not drained, or the first where all are.
+/// Returns the preferred leader: the first replica that is not drained, or the first replica if all are drained.
 fn leader_of(state: &ClusterState, replicas: &[NodeId]) -> Option<NodeId> {
     let serves = replicas.iter().find(|node| !state.is_draining(**node));
     serves.or(replicas.first()).copied()
 }
 
-/// What the cluster group's leader proposes next: who has left is removed, else a replica moves.
+/// Returns the next change for the cluster group's leader to propose. Removing a member that has left takes priority
+/// over moving a replica.
 fn next_change(state: &ClusterState, voters: &BTreeSet<NodeId>) -> Option<ClusterChange> {
     let holds = |node: NodeId| state.placement().keys().any(|partition| state.keeps_replica(*partition, node));
     let left = state
@@ -263,7 +271,9 @@ fn next_change(state: &ClusterState, voters: &BTreeSet<NodeId>) -> Option<Cluste
 async fn await_change(handle: &GroupHandle, what: &str, change: impl Future<Output = Result<(), String>>) {
     match tokio::time::timeout(CHANGE_WITHIN, change).await {
         Ok(Ok(())) => tracing::info!(group = %handle.id(), what, "the group's members changed"),
-        Ok(Err(error)) => tracing::info!(group = %handle.id(), what, %error, "not yet"),
-        Err(_) => tracing::info!(group = %handle.id(), what, "not yet: no quorum in time"),
+        Ok(Err(error)) => tracing::info!(group = %handle.id(), what, %error, "membership change failed; retrying"),
+        Err(_) => {
+            tracing::info!(group = %handle.id(), what, "membership change timed out waiting for a quorum; retrying")
+        }
     }
 }

@@ -1,9 +1,9 @@
-//! A hash table of small numbers whose keys are kept elsewhere, so that an entry costs 8 bytes or so.
+//! A hash table of `u32` ids whose keys are stored elsewhere, so that an entry costs only about 8 bytes.
 //!
-//! Open addressing, at most half full, no tombstones. The caller names the hash of an entry and decides whether a found
-//! number is the one it seeks.
+//! It uses open addressing without tombstones and is at most half full. The caller supplies the hash and the equality
+//! check.
 
-/// No number: an empty place.
+/// Marks an empty slot or a missing id.
 pub(crate) const NONE: u32 = u32::MAX;
 
 const PLACES_FIRST: usize = 16;
@@ -29,7 +29,7 @@ impl IdTable {
         }
     }
 
-    /// Puts in a number that is not there yet.
+    /// Inserts an id that must not already be in the table.
     pub(crate) fn insert(&mut self, id: u32, hash_of: impl Fn(u32) -> u64) {
         if (self.len + 1) * 2 > self.places.len() {
             let larger = (self.places.len() * 2).max(PLACES_FIRST);
@@ -42,7 +42,7 @@ impl IdTable {
         self.len += 1;
     }
 
-    /// Takes a number out that is there; those behind it move up, so that none is lost behind an empty place.
+    /// Removes an id and shifts later entries back, so that no probe sequence is broken by an empty slot.
     pub(crate) fn remove(&mut self, id: u32, hash_of: impl Fn(u32) -> u64) {
         if self.places.is_empty() {
             return;
@@ -63,7 +63,7 @@ impl IdTable {
                 break;
             }
             let home = self.home(hash_of(candidate));
-            // It may move to the hole unless its home lies behind the hole.
+            // The entry can move into the hole unless its ideal slot comes after the hole.
             if self.distance(home, at) >= self.distance(hole, at) {
                 self.places[hole] = candidate;
                 hole = at;
@@ -80,7 +80,7 @@ impl IdTable {
         self.places[at] = id;
     }
 
-    #[allow(clippy::cast_possible_truncation)] // only the low bits count
+    #[allow(clippy::cast_possible_truncation)] // only the low bits are used
     fn home(&self, hash: u64) -> usize {
         hash as usize & (self.places.len() - 1)
     }

@@ -1,9 +1,10 @@
-//! The texts of topic levels, each kept once and counted.
+//! Interns topic levels: each distinct string is stored once and reference-counted.
 
 use crate::id_table::{IdTable, NONE};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Numbers for texts. A seed that clients do not know keeps them from making it slow; nothing seen outside depends on it.
+/// Maps topic level strings to ids. A secret hash seed prevents hash flooding by clients and does not affect any
+/// result.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Levels {
     known: Vec<Level>,
@@ -31,7 +32,7 @@ impl Levels {
         &self.known[id as usize].text
     }
 
-    /// One use more.
+    /// Interns `text`, increments its reference count and returns its id.
     pub(crate) fn acquire(&mut self, text: &str) -> u32 {
         if let Some(id) = self.find(text) {
             self.known[id as usize].uses += 1;
@@ -53,7 +54,7 @@ impl Levels {
         id
     }
 
-    /// One use less; the last one frees it.
+    /// Decrements a level's reference count and frees the level when the count reaches zero.
     pub(crate) fn release(&mut self, id: u32) {
         let level = &mut self.known[id as usize];
         level.uses -= 1;

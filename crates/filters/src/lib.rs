@@ -1,9 +1,7 @@
-//! Which topic filters match a topic name (MQTT 5.0, 4.7).
+//! Matches topic names against topic filters (MQTT 5.0, 4.7).
 //!
-//! [`SubscriptionTable`] maps filters to the sessions that subscribed to them. It is generic over what names a session and
-//! over what a subscription carries, so that `routing` and `inbox` both use it.
-//!
-//! What does not belong here: the grammar of filters (that is `types`), shared subscriptions, permissions.
+//! [`SubscriptionTable`] maps filters to the sessions that subscribed to them. It is generic over the session id and
+//! the subscription options, so that both `routing` and `inbox` can use it. Filter validation is in `types`.
 
 #![forbid(unsafe_code)]
 

@@ -1,6 +1,7 @@
-//! One filter against one topic, straight from the standard's words. The table is checked against it.
+//! Matches one filter against one topic, following the specification literally. Tests use it as the reference for the
+//! subscription table.
 
-/// Whether a valid filter that is not shared matches a valid topic name (MQTT 5.0, 4.7).
+/// Returns true if a valid, non-shared filter matches a valid topic name (MQTT 5.0, 4.7).
 #[must_use]
 pub fn filter_matches(filter: &str, topic: &str) -> bool {
     if hides(topic) && filter.starts_with(['+', '#']) {
@@ -9,7 +10,7 @@ pub fn filter_matches(filter: &str, topic: &str) -> bool {
     let mut topic_levels = topic.split('/');
     for level in filter.split('/') {
         if level == "#" {
-            return true; // also the parent level itself: "a/#" matches "a"
+            return true; // `#` includes the parent level: "a/#" matches "a"
         }
         match topic_levels.next() {
             Some(topic_level) if level == "+" || level == topic_level => {}

@@ -1,13 +1,12 @@
-//! The filters of one session, by the nodes of the trie that they end at. Most sessions have one or two, which take no
-//! memory of their own.
+//! The set of topic filters to which one session is subscribed.
 
 use std::collections::BTreeSet;
 
-/// The filters of one session, by the nodes they end at. Most sessions have one or two.
+/// A session's filters, each identified by the trie node at which it ends. A single filter needs no heap allocation.
 #[derive(Clone, Debug)]
 pub(crate) enum Filters {
     One(u32),
-    #[allow(clippy::box_collection)] // small where there is one
+    #[allow(clippy::box_collection)] // boxing keeps the enum small
     Many(Box<BTreeSet<u32>>),
 }
 
@@ -21,7 +20,7 @@ impl Filters {
         }
     }
 
-    /// True when none is left.
+    /// Removes a filter. Returns true if no filters remain.
     pub(crate) fn remove(&mut self, node: u32) -> bool {
         match self {
             Filters::One(present) => *present == node,

@@ -1,4 +1,4 @@
-//! The subscribers of one filter, in order of session. Most filters have one: that costs no allocation.
+//! The subscribers of one filter, ordered by session. A single subscriber, the common case, needs no heap allocation.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,13 @@ pub(crate) enum Subscribers<S, O> {
     #[default]
     None,
     One(S, O),
-    #[allow(clippy::box_collection)] // small where there is one
+    #[allow(clippy::box_collection)] // boxing keeps the enum small
     Many(Box<BTreeMap<S, O>>),
 }
 
 impl<S: Ord, O> Subscribers<S, O> {
-    /// True when the session was there; its options are replaced (MQTT-3.8.4-3).
+    /// Adds a subscriber. Returns true if the session was already subscribed, in which case its options are replaced
+    /// (MQTT-3.8.4-3).
     pub(crate) fn add(&mut self, session: S, options: O) -> bool {
         match std::mem::take(self) {
             Subscribers::None => {

@@ -1,13 +1,13 @@
-//! The subscription table: who subscribed to which filter, and which filters a session has. Where the filters are and
-//! which of them a topic matches is `trie.rs`.
+//! The subscription table, which maps filters to sessions and sessions to filters. `trie.rs` stores and matches the
+//! filters.
 
 use crate::{id_table::NONE, session_filters::Filters, subscribers::Subscribers, trie::Trie};
 use std::collections::BTreeMap;
 
-/// All subscriptions of one node. `S` names a session, `O` is what a subscription carries.
+/// A set of subscriptions. `S` is the session id and `O` holds the subscription options.
 ///
-/// Filters are expected to be valid and not shared (`check_topic_filter`, `split_shared`). Matching follows at most two
-/// branches a level. At most 2^32 - 3 levels of filters fit.
+/// Filters must be valid and not shared (`check_topic_filter`, `split_shared`). Matching follows at most two branches
+/// per level. The table holds at most 2^32 - 3 filter levels.
 #[derive(Clone, Debug)]
 pub struct SubscriptionTable<S, O> {
     filters: Trie,
@@ -17,12 +17,12 @@ pub struct SubscriptionTable<S, O> {
     subscriptions: usize,
 }
 
-/// Whether a subscription is new to its session.
+/// The result of adding a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Added {
     /// The session had no subscription with this filter.
     New,
-    /// It had one, whose options were replaced (MQTT-3.8.4-3).
+    /// The session already had a subscription with this filter, and its options were replaced (MQTT-3.8.4-3).
     Replaced,
 }
 
@@ -33,14 +33,14 @@ impl<S: Ord + Clone, O> Default for SubscriptionTable<S, O> {
 }
 
 impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
-    /// An empty table whose hashes anybody can work out: see [`SubscriptionTable::with_seed`].
+    /// Creates an empty table with predictable hashes. Use [`SubscriptionTable::with_seed`] to prevent hash flooding.
     #[must_use]
     pub fn new() -> Self {
         Self::with_seed(0)
     }
 
-    /// An empty table. With a seed that clients do not know they cannot choose filters that make it slow; answers do
-    /// not depend on it.
+    /// Creates an empty table. A secret seed prevents clients from choosing filters that cause hash collisions. Results
+    /// do not depend on the seed.
     #[must_use]
     pub fn with_seed(seed: u64) -> Self {
         SubscriptionTable {
@@ -52,38 +52,37 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
         }
     }
 
-    /// Subscriptions in all.
+    /// Returns the total number of subscriptions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.subscriptions
     }
 
-    /// No subscription at all.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.subscriptions == 0
     }
 
-    /// Subscriptions of one session.
+    /// Returns the number of subscriptions of a session.
     #[must_use]
     pub fn count_of(&self, session: &S) -> usize {
         self.of_session.get(session).map_or(0, Filters::len)
     }
 
-    /// Whether the session has a subscription with this very filter.
+    /// Returns true if the session has a subscription with exactly this filter.
     #[must_use]
     pub fn has(&self, session: &S, filter: &str) -> bool {
         self.filters.find(filter).is_some_and(|node| self.holds(node, session))
     }
 
-    /// What the session's subscription with this very filter carries.
+    /// Returns the options of the session's subscription with exactly this filter.
     #[must_use]
     pub fn options_of(&self, session: &S, filter: &str) -> Option<&O> {
         let node = self.filters.find(filter)?;
         self.ends.get(self.filters.end(node) as usize)?.get(session)
     }
 
-    /// The filters of one session, in order.
+    /// Returns a session's filters in sorted order.
     pub fn filters_of(&self, session: &S) -> impl Iterator<Item = String> {
         let nodes = self.of_session.get(session).map(Filters::nodes).unwrap_or_default();
         let mut filters: Vec<String> = nodes.into_iter().map(|node| self.filters.text(node)).collect();
@@ -91,12 +90,12 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
         filters.into_iter()
     }
 
-    /// All sessions that have a subscription, each once.
+    /// Returns each session that has at least one subscription.
     pub fn sessions(&self) -> impl Iterator<Item = &S> {
         self.of_session.keys()
     }
 
-    /// Adds a subscription, or replaces the options of the one with the same filter.
+    /// Adds a subscription. If the session already has one with the same filter, replaces its options.
     pub fn add(&mut self, session: S, filter: &str, options: O) -> Added {
         let node = self.filters.find_or_add(filter);
         let end = match self.filters.end(node) {
@@ -111,7 +110,7 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
         Added::New
     }
 
-    /// Removes a subscription. False when there was none.
+    /// Removes a subscription. Returns false if it did not exist.
     pub fn remove(&mut self, session: &S, filter: &str) -> bool {
         let Some(node) = self.filters.find(filter).filter(|node| self.holds(*node, session)) else {
             return false;
@@ -124,7 +123,7 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
         true
     }
 
-    /// Removes all subscriptions of a session; how many there were.
+    /// Removes all subscriptions of a session and returns their number.
     pub fn remove_all(&mut self, session: &S) -> usize {
         let nodes = self.of_session.remove(session).map(|filters| filters.nodes()).unwrap_or_default();
         for node in &nodes {
@@ -140,8 +139,7 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
         }
     }
 
-    /// Visits each subscription that a valid topic name matches. A session that matches by several filters is visited
-    /// once for each.
+    /// Visits each subscription that matches a valid topic name. A session is visited once per matching filter.
     pub fn for_each_match<'a>(&'a self, topic: &str, mut visit: impl FnMut(&'a S, &'a O)) {
         if self.is_empty() {
             return;
@@ -166,7 +164,7 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
         end
     }
 
-    /// Takes a session from where a filter ends; nodes that nothing needs any more go.
+    /// Removes a session from the filter that ends at `node`, and frees the trie nodes that become unused.
     fn take_out(&mut self, session: &S, node: u32) {
         self.subscriptions -= 1;
         let end = self.filters.end(node);

@@ -1,8 +1,8 @@
-//! The filters of a subscription table: one trie of interned levels, its nodes in one array.
+//! The filters of a subscription table, stored as a trie of interned topic levels with all nodes in one array.
 //!
-//! A node costs 24 bytes and 8 more for finding it by its parent and level; a filter costs no allocation beside new level
-//! texts. Wildcards are children with a place of their own, so a look-up for an exact level is made only where a node has
-//! such children. Where a filter ends is a number that means nothing here.
+//! A node costs 24 bytes, plus 8 in the hash index that finds it by parent and level. A filter allocates only for new
+//! level strings. Wildcard children have their own fields, so a hash lookup is needed only for nodes with literal
+//! children. The node at which a filter ends stores a slot number that is opaque to the trie.
 
 use crate::{
     id_table::{IdTable, NONE},
@@ -12,13 +12,13 @@ use crate::{
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const ROOT: u32 = 0;
-/// Levels of a topic up to which finding who wants it takes no memory.
+/// Topics with up to this many levels are matched without a heap allocation.
 const LEVELS_IN_PLACE: usize = 16;
-/// The level of a node that is `+`, and of one that is `#`. Interned levels never get so far.
+/// Reserved level ids for `+` and `#`. Interned levels never reach these values.
 const PLUS: u32 = NONE - 1;
 const HASH: u32 = NONE - 2;
 
-/// All filters. Matching follows at most two branches a level.
+/// A trie of topic filters. Matching follows at most two branches per level.
 #[derive(Clone, Debug)]
 pub(crate) struct Trie {
     levels: Levels,
@@ -28,16 +28,16 @@ pub(crate) struct Trie {
     seed: u64,
 }
 
-/// One level of some filters. Numbers name other nodes.
+/// One topic level in the trie. `parent`, `plus` and `hash` are indexes of other nodes.
 #[derive(Clone, Debug)]
 struct Node {
     parent: u32,
     level: u32,
-    /// Children with an exact level.
+    /// The number of children that are not wildcards.
     named: u32,
     plus: u32,
     hash: u32,
-    /// Place of the subscribers of the filter that ends here.
+    /// The subscriber slot of the filter that ends at this node.
     end: u32,
 }
 
@@ -66,22 +66,21 @@ impl Trie {
         self.seed
     }
 
-    /// There is, or was, any filter.
+    /// Returns true if any filter has ever been added.
     pub(crate) fn is_grown(&self) -> bool {
         self.nodes.len() > 1
     }
 
-    /// What ends at a node; [`NONE`]: nothing.
+    /// Returns the slot of the filter that ends at `node`, or [`NONE`] if no filter ends there.
     pub(crate) fn end(&self, node: u32) -> u32 {
         self.nodes[node as usize].end
     }
 
-    /// A filter ends at the node.
     pub(crate) fn set_end(&mut self, node: u32, end: u32) {
         self.nodes[node as usize].end = end;
     }
 
-    /// The node a filter is to end at.
+    /// Returns the node at which `filter` ends, creating any missing nodes.
     pub(crate) fn find_or_add(&mut self, filter: &str) -> u32 {
         let mut node = ROOT;
         for level in filter.split('/') {
@@ -90,7 +89,8 @@ impl Trie {
         node
     }
 
-    /// Visits what ends where a valid topic name leads; [`NONE`] among it where nothing does.
+    /// Visits the slot of each node that matches a valid topic name. The slot is [`NONE`] if no filter ends at that
+    /// node.
     pub(crate) fn for_each_match(&self, topic: &str, mut visit: impl FnMut(u32)) {
         match topic.split('/').count() {
             count @ ..=LEVELS_IN_PLACE => {
@@ -101,7 +101,8 @@ impl Trie {
         }
     }
 
-    /// `waiting` begins with the root. At most two ways on from each node, so what waits is at most one node a level.
+    /// Searches the trie depth-first. `waiting` is the stack and must start with the root. Each node has at most two
+    /// matching children, so the stack grows by at most one node per level.
     fn walk(&self, topic: &str, levels: &mut [Option<u32>], waiting: &mut [(u32, usize)], visit: &mut impl FnMut(u32)) {
         for (found, level) in levels.iter_mut().zip(topic.split('/')) {
             *found = self.levels.find(level);
@@ -114,7 +115,7 @@ impl Trie {
             let node = &self.nodes[id as usize];
             let wildcards = !(hidden && depth == 0);
             if wildcards && node.hash != NONE {
-                visit(self.end(node.hash)); // also the parent itself: "a/#" matches "a"
+                visit(self.end(node.hash)); // `#` includes the parent level: "a/#" matches "a"
             }
             let Some(level) = levels.get(depth) else {
                 visit(node.end);
@@ -133,7 +134,7 @@ impl Trie {
         }
     }
 
-    /// The node a filter ends at, if any filter does or goes on from there.
+    /// Returns the node for `filter` if it is a stored filter or a prefix of one.
     pub(crate) fn find(&self, filter: &str) -> Option<u32> {
         let mut node = ROOT;
         for level in filter.split('/') {
@@ -194,7 +195,7 @@ impl Trie {
         id
     }
 
-    /// Nothing ends at a node any more; nodes that nothing needs go.
+    /// Removes the filter that ends at node `id`, and frees the nodes that become unused.
     pub(crate) fn remove(&mut self, mut id: u32) {
         self.nodes[id as usize].end = NONE;
         while id != ROOT && self.nodes[id as usize].is_unused() {
@@ -214,7 +215,7 @@ impl Trie {
         }
     }
 
-    /// The filter that ends at a node.
+    /// Returns the text of the filter that ends at node `id`.
     pub(crate) fn text(&self, mut id: u32) -> String {
         let mut levels = Vec::new();
         while id != ROOT {
@@ -230,7 +231,7 @@ impl Trie {
         levels.join("/")
     }
 
-    /// Nodes in use, the root included, and those there is room for in all.
+    /// Returns the number of nodes in use, including the root, and the number allocated.
     #[cfg(test)]
     pub(crate) fn room(&self) -> (usize, usize) {
         (self.nodes.len() - self.free_nodes.len(), self.nodes.len())

@@ -1,8 +1,8 @@
-//! Messages and routes to the other nodes, on the ordered stream of each pair.
+//! Sends messages and route announcements to the other nodes, over one ordered stream per peer.
 //!
-//! A message goes to the nodes that announced a route for it, and to those that have not announced yet. There is a stream to each
-//! node that serves, or may soon: what waits for one that is fenced concerns nobody any more. What comes from the others
-//! is `receiver.rs`, what the items look like `stream_items.rs`.
+//! A message goes to every node that announced a matching route, and to every node that has not announced its routes
+//! yet. There is a stream to each live node, that is, each node that serves or may serve soon. Items queued for a
+//! fenced node are dropped. `receiver.rs` handles incoming items, and `stream_items.rs` defines their encoding.
 
 use crate::{
     local_routes::LocalRoutes,
@@ -31,13 +31,13 @@ use std::{
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How often the other nodes compare what they know of this node's routes.
+/// How often this node sends a digest of its routes, which the peers compare with their copies.
 pub const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
-/// Most routes of an inbox group that are set while publishers wait.
+/// The maximum number of inbox routes updated per write lock, because the lock blocks publishers.
 const ROUTES_PER_LOCK: usize = 128;
 
-/// Forwards this node's publishes to the nodes that want them, and announces its routes to them.
+/// Forwards this node's publishes to the nodes with matching subscribers, and announces this node's routes.
 pub struct Forwarder {
     streams: OutgoingStreams,
     routes: Arc<Routes>,
@@ -46,12 +46,12 @@ pub struct Forwarder {
     me: NodeId,
 }
 
-/// Local and remote routes. Where both are locked, `own` comes first.
+/// The local and remote routes. Lock order: `own` before `remote`.
 #[derive(Default)]
 pub struct Routes {
     own: Mutex<LocalRoutes>,
     remote: RwLock<RemoteRoutes>,
-    /// Grows whenever a peer has announced something new.
+    /// Incremented whenever a peer announces routes.
     view: AtomicU64,
 }
 
@@ -72,7 +72,7 @@ impl Routes {
         self.news(|remote| remote.part(from, part))
     }
 
-    /// A peer compares.
+    /// Compares a peer's route digest with the local copy of its routes.
     pub(crate) fn digest(&self, from: NodeId, digest: RoutesDigest) -> Taken {
         self.remote.write().digest(from, digest)
     }
@@ -100,7 +100,7 @@ impl StreamOpening for Routes {
 }
 
 impl Forwarder {
-    /// Members of shared groups are chosen by this strategy.
+    /// `strategy` selects the member of a shared subscription that receives each message.
     pub fn new(me: NodeId, mesh: Arc<Mesh>, strategy: Strategy, inboxes: Arc<dyn InboxRouteProgress>) -> Self {
         let routes = Arc::new(Routes::new(strategy));
         routes.remote.write().identify(me);
@@ -113,12 +113,12 @@ impl Forwarder {
         }
     }
 
-    /// The routes, for handling peers' announcements and following the inbox groups.
+    /// Returns the route table, which the stream receiver and the inbox route followers update.
     pub fn routes(&self) -> Arc<Routes> {
         self.routes.clone()
     }
 
-    /// The other members, and the incarnation of this node that serves, or may soon.
+    /// Updates the other members and this node's live incarnation, if it has one.
     pub fn set_members(&self, me: Option<Incarnation>, members: &BTreeMap<NodeId, Standing>) {
         let streams = &self.streams;
         let me = me.unwrap_or_default();
@@ -127,7 +127,8 @@ impl Forwarder {
             .filter(|(_, standing)| standing.alive)
             .map(|(node, standing)| (*node, standing.last))
             .collect();
-        // What a stream opens with names the incarnations, and what is confirmed needs the stream: in this order.
+        // The order matters: a new stream's first items contain the incarnations, and a stream must exist before a
+        // peer's routes are acknowledged.
         let need_snapshot = self.routes.own.lock().set_live(me, &live);
         let open = streams.peers();
         streams.set_peers(&live.into_keys().collect());
@@ -135,7 +136,7 @@ impl Forwarder {
         let own = self.routes.own.lock();
         for node in need_snapshot.into_iter().filter(|node| open.contains(node)) {
             for part in own.whole(node) {
-                // Where there is no room, the next change shows a gap, and the stream begins anew.
+                // If the queue is full, the peer detects a gap at the next change and the stream restarts.
                 let _ = streams.try_send_without_receipt(node, part);
             }
         }
@@ -143,25 +144,26 @@ impl Forwarder {
         self.begun.send_if_modified(|begun| std::mem::replace(begun, me.max(*begun)) < me);
     }
 
-    /// Waits until messages go where clients of this incarnation want them: all members that came before are known.
+    /// Waits until forwarding is set up for this incarnation, which means that all members that registered earlier are
+    /// known.
     pub async fn begun(&self, incarnation: Incarnation) {
-        // The sender lives as long as this.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.begun.subscribe().wait_for(|begun| *begun >= incarnation).await;
     }
 
-    /// The other nodes that serve, or may soon.
+    /// Returns the other nodes that serve or may serve soon.
     pub(crate) fn live(&self) -> Vec<NodeId> {
         self.streams.peers().into_iter().collect()
     }
 
-    /// Returns once the node has taken what was queued for it before, or is live no more.
+    /// Waits until the node has acknowledged all items queued for it so far, or is no longer live.
     pub(crate) async fn flush(&self, node: NodeId) {
         if let Ok(sent) = self.streams.send(node, Bytes::new()).await {
             let _ = sent.taken().await;
         }
     }
 
-    /// Has the other nodes compare every so often, so that no difference lasts.
+    /// Periodically sends a route digest to the peers, so that any divergence is detected and repaired.
     pub async fn compare_now_and_then(&self, every: Duration, stop: CancellationToken) {
         loop {
             tokio::select! {
@@ -178,18 +180,19 @@ impl Forwarder {
         assert!(self.routes.own.lock().add(filter, false).is_some());
     }
 
-    /// Ends all streams; what waits is lost.
+    /// Closes all streams and discards their queued items.
     pub async fn shutdown(&self) {
         self.streams.shutdown().await;
     }
 
-    /// Queues a message for a peer, waiting for room. `None` when the peer is live no more.
+    /// Queues an item for a peer, waiting for capacity. Returns `None` if the peer is no longer live.
     async fn send(&self, to: NodeId, item: Bytes) -> Option<Sent> {
         self.streams.send(to, item).await.ok()
     }
 
-    /// To those that came to want a message while it was queued for others. A session may be moving, and its new node may
-    /// know already that this one has heard of it. Whoever comes later still finds the message in the queue of the old one.
+    /// Also sends the message to peers that announced a matching route while it was being queued for others. A session
+    /// may be moving to such a peer, which may already have this node's acknowledgement of the route. A session whose
+    /// route arrives later still finds the message in the queue on its old node.
     async fn to_latecomers(
         &self,
         message: &Message,
@@ -211,13 +214,13 @@ impl Forwarder {
         charge(peers, sent)
     }
 
-    /// A peer has announced something new since then.
+    /// Returns true if a peer has announced routes since the given version.
     fn has_news(&self, view: Option<u64>) -> bool {
         view.is_some_and(|view| view != self.routes.view())
     }
 
     fn announce_change(&self, change: impl FnOnce(&mut LocalRoutes) -> Option<Bytes>) {
-        // Queued under the lock, so that changes leave in the order of their numbers.
+        // Queue under the lock, so that changes are sent in sequence order.
         let mut own = self.routes.own.lock();
         if let Some(item) = change(&mut own) {
             for peer in self.streams.peers() {
@@ -263,7 +266,7 @@ impl RouteBoard for Forwarder {
         for peer in peers {
             match streams.try_send(peer, item.clone()) {
                 Ok(one) => sent.push(one.taken()),
-                // It is live no more.
+                // The peer is no longer live.
                 Err(NotQueued::Gone) => {}
                 Err(NotQueued::Full) => return Some(Box::pin(std::future::ready(false))),
             }
@@ -277,7 +280,7 @@ impl RouteBoard for Forwarder {
 
 impl PeerPublisher for Forwarder {
     fn spread(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
-        // Looked at first: what comes between is looked at again.
+        // Read the version before the routes, so that a concurrent change triggers a second lookup.
         let view = Some(self.routes.view());
         FanOut { view, ..self.routes.remote.read().spread(topic, qos, client_hash) }
     }
@@ -347,12 +350,12 @@ impl PeerPublisher for Forwarder {
     }
 }
 
-/// Queued for these peers, where they are live still.
+/// Builds the pending acknowledgements for a message. An entry of `sent` is `None` if that peer is no longer live.
 fn charge(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Sent>>) -> PendingAcks {
     PendingAcks { nodes: peers.len(), taken: Box::pin(acks(peers, sent)) }
 }
 
-/// Resolves once every peer has answered or is live no more.
+/// Waits until every peer has responded or is no longer live.
 async fn acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Sent>>) -> PeerAcks {
     let (mut unserved, mut rejected) = (Vec::new(), false);
     for ((peer, part), sent) in peers.into_iter().zip(sent) {

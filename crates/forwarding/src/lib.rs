@@ -1,7 +1,7 @@
-//! Messages between nodes: who wants which topics, the ordered stream to each peer, and calls to a client's owner.
+//! Forwards messages between nodes: route announcements, an ordered stream to each peer, and calls to a client's owner.
 //!
-//! Start reading at [`Forwarder`]; [`StreamReceiver`] is the other end. What does not belong here: links (`mesh`), matching
-//! (`routing`), sessions (`broker`).
+//! Start reading at [`Forwarder`]; [`StreamReceiver`] is the receiving side. The `mesh` crate provides the links, and
+//! `routing` matches topics.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! This node's routes as it announces them: numbered changes, all of them in parts, and a digest that waits for its turn.
+//! Encodes this node's routes for its peers: numbered changes, full snapshots split into parts, and digests.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -7,23 +7,23 @@ use rollcall_routing::OwnRoutes;
 use rollcall_types::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 
-/// Routes in one part; a filter has at most 64 KiB.
+/// The maximum number of routes in one snapshot part. A filter has at most 64 KiB.
 const ROUTES_PER_PART: usize = 1024;
-/// Bytes of filters after which a part is closed.
+/// A snapshot part ends once its filters reach this size.
 const PART_BYTES: usize = 256 * 1024;
 
-/// The routes this node announces. Each change must be queued before the next is made.
+/// The routes that this node announces. The caller must queue each change before making the next one.
 #[derive(Default)]
 pub(crate) struct LocalRoutes {
     routes: OwnRoutes,
     incarnation: Incarnation,
-    /// The other nodes that serve, or may soon, as this one knows them.
+    /// The incarnations of the peers that serve or may serve soon.
     live: BTreeMap<NodeId, Incarnation>,
 }
 
 impl LocalRoutes {
-    /// The nodes that serve, and this node's incarnation. Those that must be sent all routes anew: all others, when this
-    /// node begins an incarnation; otherwise those that began one.
+    /// Updates this node's incarnation and the live peers. Returns the peers that need a full snapshot: all of them if
+    /// this node has a new incarnation, otherwise those that have a new one.
     pub(crate) fn set_live(&mut self, me: Incarnation, live: &BTreeMap<NodeId, Incarnation>) -> Vec<NodeId> {
         let begins = me > self.incarnation;
         if begins {
@@ -49,12 +49,12 @@ impl LocalRoutes {
         self.routes.set_members(group, count, away, qos_0_only).map(change)
     }
 
-    /// Some of them, in the order of filters.
+    /// Returns up to `most` routes that have the prefix and sort after `after`, ordered by filter.
     pub(crate) fn following(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
         self.routes.following(prefix, after).take(most).map(|(filter, count)| (filter.to_owned(), count)).collect()
     }
 
-    /// All routes, for one node.
+    /// Encodes a snapshot of all routes for one peer, split into parts.
     pub(crate) fn whole(&self, to: NodeId) -> Vec<Bytes> {
         let snapshot = self.routes.snapshot();
         let mut parts = vec![Vec::new()];
@@ -84,7 +84,7 @@ impl LocalRoutes {
         parts.into_iter().enumerate().map(encoded).collect()
     }
 
-    /// All routes in short.
+    /// Encodes a digest of all routes.
     pub(crate) fn digest(&self) -> Bytes {
         let summary = self.routes.digest();
         let (incarnation, sequence, digest) = (summary.incarnation.0, summary.sequence, summary.digest);

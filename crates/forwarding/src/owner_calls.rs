@@ -1,4 +1,4 @@
-//! What concerns one client alone on its way to the node that owns its claim: messages, and another keep-alive.
+//! Calls to the node that owns a client's claim: point-to-point messages and keep-alive changes.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,15 +10,15 @@ use rollcall_types::{ClientId, Epoch, Message, NodeId, NodeName, QoS};
 use serde::{Deserialize, Serialize};
 use std::{future::Future, sync::Arc, time::Duration};
 
-/// Longest time until the owner has answered.
+/// How long one attempt to deliver a message waits for the owner's response.
 const SEND_WITHIN: Duration = Duration::from_secs(2);
-/// How often it is asked while no answer comes, so that the outcome becomes known: together longer than the default lease
-/// of a node that is dead.
+/// The maximum number of attempts while the outcome of a delivery is unknown. Together they outlast the default lease
+/// of a dead node.
 const ASKED_MAX: u32 = 3;
-/// The same of a change of keep-alive, which the owner has committed before it answers.
+/// The timeout for a keep-alive change, which the owner commits before it responds.
 const CHANGE_WITHIN: Duration = Duration::from_secs(6);
 
-/// What the owner is asked to hand over.
+/// A request to the owner to deliver a message to one client.
 #[derive(Serialize, Deserialize)]
 struct ToClient {
     client_id: String,
@@ -26,7 +26,7 @@ struct ToClient {
     message: Message,
 }
 
-/// Another keep-alive for a connection.
+/// A request to change a connection's keep-alive.
 #[derive(Serialize, Deserialize)]
 struct KeepAliveChange {
     client_id: String,
@@ -34,21 +34,21 @@ struct KeepAliveChange {
     keep_alive_s: u16,
 }
 
-/// What the owner says to that.
+/// The owner's response to a [`KeepAliveChange`].
 #[derive(Serialize, Deserialize)]
 enum KeepAliveAnswer {
     Changed,
-    /// No connection of that epoch is here.
+    /// The node has no connection with that epoch.
     NotHere,
-    /// It has no keep-alive.
+    /// Keep-alive is disabled for the connection.
     Off,
-    /// Nothing was changed: try again.
+    /// Nothing was changed; the caller may retry.
     NotNow,
-    /// It was not committed in time, and may be yet.
+    /// The change was not committed in time, but may still be committed.
     Unknown,
 }
 
-/// The way to the owners, over the mesh.
+/// Calls the owners of claims over the mesh.
 pub struct MeshOwnerLinks(pub Arc<Groups>);
 
 impl MeshOwnerLinks {
@@ -68,7 +68,7 @@ impl OwnerLinks for MeshOwnerLinks {
     ) -> Result<bool, CallError> {
         let owner = self.named(node).ok_or_else(|| CallError::Unreachable(format!("no member is named {}", node.0)))?;
         let to_client = ToClient { client_id: client_id.as_str().to_owned(), epoch, message: Message::clone(&message) };
-        // At QoS 0 it is sent once.
+        // A QoS 0 message is never retried, so it needs no number for deduplication.
         let number: Option<u64> = (message.qos > QoS::AtMostOnce).then(rand::random);
         let asked_max = if number.is_some() { ASKED_MAX } else { 1 };
         let request = payload::encode_with_tail(&to_client, number.as_ref());
@@ -97,15 +97,15 @@ impl OwnerLinks for MeshOwnerLinks {
                 Ok(KeepAliveAnswer::Unknown) | Err(_) => Err(unavailable(true)),
             },
             Err(error) => {
-                tracing::debug!(node = %node.0, %error, "a change of keep-alive had no answer");
+                tracing::debug!(node = %node.0, %error, "the keep-alive change request to the owner failed");
                 Err(unavailable(matches!(error, CallError::Unknown(_))))
             }
         }
     }
 }
 
-/// Asks again while the outcome is unknown. Once it was, only an answer makes it known: a later call that was not sent
-/// says nothing of the first.
+/// Retries a call while its outcome is unknown. After an unknown outcome, only a response settles it: a later attempt
+/// that was never sent proves nothing about the first.
 async fn until_known<F>(asked_max: u32, ask: impl Fn() -> F) -> Result<Bytes, CallError>
 where
     F: Future<Output = Result<Bytes, CallError>>,
@@ -121,8 +121,8 @@ where
     Err(unknown.unwrap_or(CallError::Full))
 }
 
-/// Hands over what a peer sends to a client of this node. A message has a number, by which it is known when it comes again;
-/// a QoS 0 message has none.
+/// Delivers a peer's point-to-point message to a local client. QoS 1 and 2 messages carry a number that deduplicates
+/// retries.
 pub async fn answer_point_to_point(point_to_point: &PointToPoint, request: &[u8]) -> Result<Bytes, String> {
     let (to_client, number): (ToClient, Option<u64>) = payload::decode_with_tail(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&to_client.client_id).map_err(|e| e.to_string())?;
@@ -131,7 +131,7 @@ pub async fn answer_point_to_point(point_to_point: &PointToPoint, request: &[u8]
     payload::encode(&taken).map(Bytes::from).map_err(|e| e.to_string())
 }
 
-/// Changes the keep-alive of a client of this node, as a peer asks.
+/// Handles a peer's request to change the keep-alive of a local client.
 pub async fn answer_keep_alive(clients: &ClientAdmin, request: &[u8]) -> Result<Bytes, String> {
     let change: KeepAliveChange = payload::decode(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&change.client_id).map_err(|e| e.to_string())?;

@@ -1,4 +1,4 @@
-//! What the streams of the other nodes bring: messages for this node's subscribers, and their routes.
+//! Handles the stream items from other nodes: messages for local subscribers, and route announcements.
 
 use crate::{forwarder::Routes, stream_items};
 use bytes::Bytes;
@@ -11,10 +11,10 @@ use rollcall_raft::payload;
 use rollcall_types::{Message, MessageProperties, NodeId};
 use std::{sync::Arc, time::Duration};
 
-/// Messages received from other nodes for this node's subscribers.
+/// Counts messages received from other nodes for local subscribers.
 const RECEIVED: &str = "rollcall_peer_messages_received_total";
 
-/// Hands what comes to this node's subscribers, and to its view of the peers' routes.
+/// Delivers incoming messages to local subscribers and applies route announcements to the route table.
 pub struct StreamReceiver {
     delivery: Arc<dyn DeliveryTarget>,
     routes: Arc<Routes>,
@@ -22,7 +22,6 @@ pub struct StreamReceiver {
 }
 
 impl StreamReceiver {
-    /// Messages go to the delivery, and routes into the table.
     pub fn new(delivery: Arc<dyn DeliveryTarget>, routes: Arc<Routes>) -> Self {
         StreamReceiver { delivery, routes, received: counter!(RECEIVED) }
     }
@@ -35,7 +34,8 @@ impl StreamReceiver {
         take_off(&mut message.properties, waited);
         self.received.increment(1);
         let PartTaken { unserved, wait, rejected } = self.delivery.deliver_part(Arc::new(message), part);
-        // A group that goes on to another node takes its time anyway.
+        // A failure response takes precedence over backpressure: redirecting the message to another node already slows
+        // the publisher.
         match wait {
             _ if !unserved.is_empty() || rejected => {
                 Taken::Answered(stream_items::not_served(part, &unserved, rejected))
@@ -69,23 +69,24 @@ impl StreamTarget for StreamReceiver {
             Ok(Some(Item::RouteChange(change))) => self.routes.change(from, change),
             Ok(Some(Item::Routes(part))) => self.routes.part(from, part),
             Ok(Some(Item::RoutesDigest(digest))) => self.routes.digest(from, digest),
-            Ok(None) => unreadable(from, &"an item of an unknown kind"),
+            Ok(None) => unreadable(from, &"unknown item kind"),
             Err(error) => unreadable(from, &error),
         }
     }
 }
 
-/// A message's expiry counts down while it waits at another node (MQTT-3.3.2-6). Whole seconds, so that none expires early.
+/// Reduces a message's expiry by the time it waited on the sending node (MQTT-3.3.2-6). Rounds down to whole seconds,
+/// so that no message expires early.
 fn take_off(properties: &mut MessageProperties, waited: Duration) {
     if let Some(expiry_s) = &mut properties.expiry_s {
         *expiry_s = expiry_s.saturating_sub(u32::try_from(waited.as_secs()).unwrap_or(u32::MAX));
     }
 }
 
-/// What cannot be read never can be: to ask again would hold up everything behind it.
+/// Drops and acknowledges an item that cannot be decoded. A retry would fail again and block the rest of the stream.
 fn unreadable(from: NodeId, why: &dyn std::fmt::Display) -> Taken {
     counter!("rollcall_messages_dropped_total", "reason" => "peer_item_unreadable").increment(1);
-    tracing::warn!(peer = %from, %why, "an item of a peer cannot be read");
+    tracing::warn!(peer = %from, %why, "dropped a stream item from a peer because it cannot be decoded");
     Taken::Yes
 }
 

@@ -1,8 +1,8 @@
-//! The other nodes' routes as they announced them, and which nodes and inbox groups a message goes to.
+//! Stores the routes that other nodes announced, and selects the nodes and inbox groups that receive a message.
 //!
-//! A node confirms what it receives only once messages can follow it: not before it knows that the other one serves. A
-//! node that begins a new incarnation forgets what it received as the earlier one: while it was counted out, nobody
-//! waited for it.
+//! A node acknowledges a peer's routes only when it can forward messages along them, that is, once it knows that the
+//! peer is live. A node that starts a new incarnation invalidates the routes it received earlier, because peers did not
+//! wait for its acknowledgements while it was considered dead.
 
 use rollcall_contracts::{FanOut, NodeDelivery, Unserved};
 use rollcall_inbox::{Choice, Recipients};
@@ -14,22 +14,21 @@ use rollcall_routing::{
 use rollcall_types::{ClientId, Home, InboxGroup, Incarnation, NodeId, QoS};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most routes accepted from one peer; a peer with more gets every message.
+/// The maximum number of routes accepted from one peer. A peer with more routes receives every message.
 const ROUTES_OF_PEER_MAX: usize = 4_000_000;
 
-/// A member as this node knows it.
+/// The liveness of a member according to this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Standing {
-    /// Its last incarnation.
     pub last: Incarnation,
-    /// It serves, or may soon.
+    /// Whether the member serves or may serve soon.
     pub alive: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct RemoteRoutes {
     routes: PeerRoutes,
-    /// How a node is chosen among those with members of a shared group, each as often as it has members.
+    /// Selects the node for a shared subscription. Each node is weighted by its number of members.
     strategy: Strategy,
     members: BTreeMap<NodeId, Standing>,
     me: Incarnation,
@@ -38,17 +37,17 @@ pub(crate) struct RemoteRoutes {
     parts: BTreeMap<NodeId, Parts>,
 }
 
-/// Routes of which the last part has not come.
+/// A route snapshot whose last part has not arrived yet.
 #[derive(Default)]
 struct Parts {
     next: u32,
     routes: Vec<rollcall_routing::Route>,
 }
 
-/// Whether an announcement applies.
+/// How the incarnation in an announcement compares with the sender's known incarnation.
 enum Counts {
     Yes,
-    /// It is of an incarnation that is not known here yet.
+    /// This node has not learned of the incarnation yet.
     NotYet,
     Over,
 }
@@ -58,12 +57,11 @@ impl RemoteRoutes {
         RemoteRoutes { strategy, ..RemoteRoutes::default() }
     }
 
-    /// Which node this is.
     pub(crate) fn identify(&mut self, me: NodeId) {
         self.routes.identify(me);
     }
 
-    /// The other members, and this node's incarnation. Streams to those alive exist already.
+    /// Updates the other members and this node's incarnation. Streams to the live members must already exist.
     pub(crate) fn set_members(&mut self, me: Incarnation, members: &BTreeMap<NodeId, Standing>) {
         let alive = members.iter().map(|(node, standing)| (*node, standing.alive.then_some(standing.last))).collect();
         self.routes.set_peers(&alive);
@@ -83,7 +81,7 @@ impl RemoteRoutes {
         }
     }
 
-    /// The members of a shared group on this node.
+    /// Sets the number of local members of a shared subscription.
     pub(crate) fn set_own(&mut self, group: &str, count: u32, away: bool, qos_0_only: u32) {
         self.routes.set_own(group, count, away, qos_0_only);
     }
@@ -98,8 +96,9 @@ impl RemoteRoutes {
         self.routes.group(shared, QoS::AtLeastOnce).into_iter().flat_map(Group::members).collect()
     }
 
-    /// Who gets a message: homes with plain subscribers, and one home of each shared group that has members elsewhere. Who
-    /// has not announced its routes gets everything, but for the groups that others were chosen for.
+    /// Selects the destinations of a message: all that have non-shared subscribers, and one for each shared
+    /// subscription with remote members. A peer whose routes are unknown receives every message, but must skip the
+    /// shared subscriptions that other destinations serve.
     pub(crate) fn spread(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
         let member = || match self.strategy {
             Strategy::RoundRobin => Choice::InTurn,
@@ -109,7 +108,8 @@ impl RemoteRoutes {
         self.spread_by(topic, qos, client_hash, |group| self.choose(group, qos, client_hash, &BTreeSet::new()), member)
     }
 
-    /// The same for what is about one client: each group's node is that client's, for all that know of the same members.
+    /// Like `spread`, for an event about one client. The client id determines the destination of each shared
+    /// subscription, so all nodes that know the same members select the same one.
     pub(crate) fn spread_about(&self, topic: &str, about: &ClientId, me: NodeId) -> FanOut {
         let of = Affinity::of(about.as_str());
         let member = || Choice::ByHash(hash_of_client(about.as_str()));
@@ -160,12 +160,12 @@ impl RemoteRoutes {
         FanOut { here, peers: peers.into_iter().collect(), inboxes, view: None }
     }
 
-    /// The nodes whose plain subscribers want a message.
+    /// Returns the nodes that have non-shared subscribers for the topic.
     pub(crate) fn wanting(&self, topic: &str, qos: QoS) -> BTreeSet<NodeId> {
         self.routes.interested(topic, qos).nodes
     }
 
-    /// Another home for a message of a shared group.
+    /// Selects an untried destination for a shared subscription's message that could not be delivered.
     pub(crate) fn choose_again(&self, unserved: &Unserved) -> Option<Home> {
         self.choose(&unserved.group, QoS::AtLeastOnce, unserved.client_hash, &unserved.tried)
     }
@@ -189,7 +189,7 @@ impl RemoteRoutes {
         }
         let fits = received.part == parts.next && parts.routes.len() + received.routes.len() <= ROUTES_OF_PEER_MAX;
         if !fits {
-            // Not known, so it gets everything.
+            // Drop the incomplete snapshot. A peer whose routes are unknown receives every message.
             self.parts.remove(&from);
             return Taken::Yes;
         }
@@ -212,7 +212,8 @@ impl RemoteRoutes {
         }
         let routes = self.parts.remove(&from).map(|parts| parts.routes).unwrap_or_default();
         let receiver = Incarnation(received.receiver);
-        // Of a time when nobody waited for this node: the sender announces again as soon as it knows of this incarnation.
+        // The snapshot was meant for an earlier incarnation of this node. The sender sends a new one when it learns of
+        // the current incarnation.
         if receiver < self.me {
             return Taken::Yes;
         }
@@ -223,7 +224,8 @@ impl RemoteRoutes {
         Taken::Yes
     }
 
-    /// A peer compares, and waits for this before it answers its clients.
+    /// Compares a peer's digest with the local copy of its routes. The peer waits for the result before it acknowledges
+    /// its clients' subscriptions.
     pub(crate) fn digest(&mut self, from: NodeId, received: RoutesDigest) -> Taken {
         let incarnation = Incarnation(received.incarnation);
         let received = RouteDigest { incarnation, sequence: received.sequence, digest: received.digest };
@@ -238,7 +240,7 @@ impl RemoteRoutes {
         }
         match update(&mut self.routes) {
             UpdateOutcome::Known | UpdateOutcome::Over => Taken::Yes,
-            // One whose routes are not known gets everything, which covers any change.
+            // A peer whose routes are unknown receives every message, so a missed change does no harm.
             UpdateOutcome::Missing if !self.routes.knows(from, Incarnation(0)) => Taken::Yes,
             UpdateOutcome::Missing => Taken::StartOver,
         }
@@ -254,7 +256,7 @@ impl RemoteRoutes {
     }
 }
 
-/// The entry of a group in an ascending list; a new one where there is none.
+/// Returns the group's entry in a list sorted by group, and inserts one if it is missing.
 fn recipients_in(inboxes: &mut Vec<(InboxGroup, Recipients)>, group: InboxGroup) -> &mut Recipients {
     let place = inboxes.binary_search_by_key(&group, |(group, _)| *group).unwrap_or_else(|place| {
         inboxes.insert(place, (group, Recipients::default()));

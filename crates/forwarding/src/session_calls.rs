@@ -1,4 +1,4 @@
-//! What brokers say about sessions that move, over the mesh.
+//! Carries session handover calls between brokers over the mesh.
 
 use crate::forwarder::Forwarder;
 use async_trait::async_trait;
@@ -9,11 +9,11 @@ use rollcall_raft::Groups;
 use rollcall_types::NodeId;
 use std::{sync::Arc, time::Duration};
 
-/// The way to the sessions of other nodes, over the mesh.
+/// Implements [`SessionLinks`] with mesh calls.
 pub struct MeshSessionLinks {
-    /// Their mesh carries the calls.
+    /// Provides the mesh and this node's id.
     pub groups: Arc<Groups>,
-    /// It knows the live nodes, and what is on its way to them.
+    /// Lists the live peers and flushes the streams to them.
     pub forwarder: Arc<Forwarder>,
 }
 

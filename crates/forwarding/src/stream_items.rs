@@ -1,4 +1,4 @@
-//! A message and its parts as the items of a stream, and what a peer answers to one.
+//! Encodes messages as stream items, and encodes and decodes a peer's response to them.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -8,18 +8,18 @@ use rollcall_raft::payload;
 use rollcall_types::Message;
 use std::sync::Arc;
 
-/// Of an encoded message beside its topic and payload, as most are.
+/// The typical size of an encoded message without its topic and payload.
 const BYTES_BESIDE: usize = 24;
 
-/// One message for several peers, encoded once.
+/// A message that is encoded once for several peers.
 pub(crate) struct Items {
     message: Bytes,
-    /// The item of a peer that only has plain subscribers, as most have.
+    /// The ready-made item for the common case of a peer with only non-shared subscribers.
     plain: Bytes,
 }
 
 impl Items {
-    /// `None` when the message cannot be encoded.
+    /// Returns `None` if the message cannot be encoded.
     pub(crate) fn of(message: &Message) -> Option<Self> {
         let room = message.topic.len() + message.payload.len() + BYTES_BESIDE;
         match payload::encode_with_room(message, room) {
@@ -29,13 +29,13 @@ impl Items {
                 Some(Items { message, plain })
             }
             Err(error) => {
-                tracing::error!(%error, "a message cannot be encoded");
+                tracing::error!(%error, "failed to encode a message for forwarding");
                 None
             }
         }
     }
 
-    /// The item for a peer.
+    /// Returns the stream item that tells a peer which of its subscribers receive the message.
     pub(crate) fn for_part(&self, part: &NodeDelivery) -> Bytes {
         if *part == NodeDelivery::plain() {
             return self.plain.clone();
@@ -53,7 +53,8 @@ impl Items {
     }
 }
 
-/// What to answer when these groups of a part were not served.
+/// Encodes the response that lists the shared subscriptions that this node could not serve, and whether it rejected the
+/// publish.
 pub(crate) fn not_served(part: &NodeDelivery, unserved: &[Arc<str>], rejected: bool) -> Bytes {
     let failed = |(place, group)| unserved.contains(group).then(|| u32::try_from(place).ok()).flatten();
     Bytes::from(
@@ -61,12 +62,13 @@ pub(crate) fn not_served(part: &NodeDelivery, unserved: &[Arc<str>], rejected: b
     )
 }
 
-/// Whether a peer's answer rejects the publish.
+/// Returns true if a peer's response rejects the publish.
 pub(crate) fn is_rejection(answer: &Bytes) -> bool {
     !answer.is_empty() && NotServed::decode(answer.clone()).is_ok_and(|answer| answer.rejected)
 }
 
-/// The groups of a part that a peer did not serve, by its answer; all of them when it is live no more.
+/// Returns the shared subscriptions that a peer failed to serve. Without a response (the peer is no longer live),
+/// returns all of them.
 pub(crate) fn failed_groups(part: NodeDelivery, answer: Option<&Bytes>) -> Vec<Arc<str>> {
     let Some(answer) = answer else { return part.groups };
     if answer.is_empty() {
@@ -77,7 +79,7 @@ pub(crate) fn failed_groups(part: NodeDelivery, answer: Option<&Bytes>) -> Vec<A
             let group = |place: u32| part.groups.get(usize::try_from(place).ok()?).cloned();
             failed.groups.into_iter().filter_map(group).collect()
         }
-        // Whoever answers like this has taken nothing that is known of.
+        // An undecodable response confirms no delivery.
         Err(_) => part.groups,
     }
 }

@@ -1,5 +1,4 @@
-//! The admin listener: does the process work, may it be sent traffic, its metrics; and the way to the management API and
-//! the console.
+//! The admin listener: serves the liveness and readiness probes, metrics, the management API and the console.
 
 use crate::{
     body::Body,
@@ -26,10 +25,9 @@ use std::{
 const TEXT: &str = "text/plain; charset=utf-8";
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Makes the admin service.
 #[derive(Clone)]
 pub(crate) struct AdminFactory {
-    /// Larger questions are answered as on the data plane, within the same bounds.
+    /// The management API reuses the data plane's query handlers and shares their concurrency limits.
     pub(crate) data_plane: WorkerFactory,
     pub(crate) probes: Probes,
 }
@@ -47,7 +45,7 @@ impl ServiceFactory<Request> for AdminFactory {
     }
 }
 
-/// Answers admin requests: probes and metrics at once.
+/// Handles requests on the admin listener. Probes and metrics are served synchronously.
 pub(crate) struct AdminService {
     worker: Rc<WorkerThread>,
     probes: Probes,
@@ -89,7 +87,7 @@ impl AdminService {
         };
         match *method {
             Method::GET | Method::HEAD => page(&self.probes),
-            // The usual question of HAProxy, which takes 405 for "down".
+            // HAProxy's health check uses OPTIONS by default and treats 405 as "down".
             Method::OPTIONS if path != "/metrics" => page(&self.probes),
             _ => Problem::method_not_allowed(READ_METHODS).response(),
         }

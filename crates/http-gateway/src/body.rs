@@ -1,4 +1,4 @@
-//! The body of a response: whole, or made as the socket takes it: a stream of events, or the pieces of a file.
+//! Response bodies: either buffered in memory, or streamed (events or file chunks) as the socket accepts data.
 
 use crate::events::stream::EventStream;
 use actix_http::body::{BodySize, MessageBody};
@@ -10,11 +10,10 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// See the module.
 pub(crate) enum Body {
     Whole(Bytes),
     Events(Box<EventStream>),
-    /// One that breaks off ends the connection, so that nobody takes it for whole.
+    /// An error in the stream aborts the connection, so the client cannot mistake a truncated file for a complete one.
     File(mpsc::Receiver<Result<Bytes, PiecesCut>>),
 }
 

@@ -1,4 +1,4 @@
-//! What the gateway is started with.
+//! The gateway's configuration and the services that it depends on.
 
 use rollcall_cluster::Network;
 use rollcall_contracts::{
@@ -13,12 +13,12 @@ use std::{
     time::Duration,
 };
 
-/// Where to listen.
+/// The address or socket on which a server listens.
 #[derive(Debug)]
 pub enum Listen {
-    /// Bind this address (port 0: any free port, see [`crate::Gateway::addresses`]).
+    /// Binds this address. Port 0 picks a free port, which [`crate::Gateway::addresses`] returns.
     Address(SocketAddr),
-    /// Serve this listener, bound by somebody else.
+    /// Uses a listener that the caller has already bound.
     Listener(TcpListener),
 }
 
@@ -34,40 +34,40 @@ impl From<TcpListener> for Listen {
     }
 }
 
-/// Listeners and bounds. `Default` has no listener.
+/// The gateway's listeners and limits. `Default` has no listener.
 pub struct GatewayConfig {
-    /// Data plane in the clear; HTTP/1.0 and 1.1.
+    /// The plaintext data plane listener (HTTP/1.0 and 1.1).
     pub http: Option<Listen>,
-    /// Data plane over TLS 1.2 and 1.3; HTTP/1.0, 1.1 and 2.
+    /// The TLS 1.2 and 1.3 data plane listener (HTTP/1.0, 1.1 and 2).
     pub https: Option<(Listen, Arc<Certificates>)>,
-    /// Health, metrics and management; HTTP/1.0 and 1.1, over TLS 2 as well.
+    /// The listener for health probes, metrics and management (HTTP/1.0 and 1.1; also HTTP/2 over TLS).
     pub admin: Option<Listen>,
-    /// Shown on the admin listener, which then speaks TLS alone and asks nobody for a certificate.
+    /// If set, the admin listener accepts only TLS, with these certificates. It does not request client certificates.
     pub admin_tls: Option<Arc<Certificates>>,
-    /// Threads that serve the data plane; 0 = one for two cores. The admin listener has one thread of its own, so that a
-    /// busy data plane does not make the node look dead.
+    /// Number of data plane threads; 0 means one per two cores. The admin listener has its own thread, so that a busy
+    /// data plane does not fail the health probes.
     pub workers: usize,
-    /// Data-plane connections at once; further ones wait in the backlog. Shared out evenly over the workers.
+    /// Maximum number of data plane connections, divided evenly among the workers. Further connections wait in the
+    /// listen backlog.
     pub connections_max: usize,
-    /// Longest wait for a connection's first request head; then 408.
+    /// Timeout for the head of a connection's first request. The client gets 408 when it expires.
     pub request_head_timeout: Duration,
-    /// A connection without a request for so long is closed.
+    /// Idle timeout after which a connection is closed.
     pub keep_alive: Duration,
-    /// Longest client id accepted, in bytes (`client_id_bytes_max`); beyond it 400.
+    /// Maximum client id length in bytes. Longer ids get 400.
     pub client_id_bytes_max: usize,
-    /// Name of the cluster: a list's cursor goes on in the cluster that made it, and in no other.
+    /// The cluster name. Pagination cursors are valid only in the cluster that issued them.
     pub cluster: String,
-    /// Long polls that may wait at once (`long_polls`); beyond it 503. 0 = no bound.
+    /// Maximum number of concurrent long polls (`long_polls`); 0 means unlimited. Further polls get 503.
     pub waits_max: usize,
-    /// Streams of events that may be open at once (`event_streams`); beyond it 503. 0 = no bound.
+    /// Maximum number of open event streams (`event_streams`); 0 means unlimited. Further requests get 503.
     pub streams_max: usize,
-    /// Longest time for which a stream of events says nothing.
+    /// Heartbeat interval of event streams.
     pub stream_heartbeat: Duration,
-    /// Bounds of messages that are published.
     pub publish: PublishLimits,
-    /// Longest keep-alive that a connection is given, in seconds (`keep_alive_max_s`); 0 = off.
+    /// Maximum MQTT keep-alive that can be set on a connection, in seconds; 0 means unlimited.
     pub keep_alive_max_s: u16,
-    /// Whom to believe in `X-Forwarded-For`, on all listeners.
+    /// Proxies whose `X-Forwarded-For` header is trusted, on all listeners.
     pub proxies: Arc<[Network]>,
     /// How long [`crate::Gateway::stop`] waits for requests in progress. Whole seconds.
     pub shutdown_timeout: Duration,
@@ -97,14 +97,15 @@ impl Default for GatewayConfig {
     }
 }
 
-/// The bounds that MQTT's messages have, too.
+/// Limits for messages published over HTTP. MQTT messages have the same limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PublishLimits {
-    /// Longest topic, in bytes (`topic_bytes_max`); beyond it 400.
+    /// Maximum topic length in bytes. Longer topics get 400.
     pub topic_bytes_max: usize,
-    /// Most levels of a topic (`topic_levels_max`); beyond it 400.
+    /// Maximum number of topic levels. Topics with more levels get 400.
     pub topic_levels_max: usize,
-    /// Largest payload, in bytes (`payload_bytes_max`, or what a packet may have where that is off); beyond it 413.
+    /// Maximum payload size in bytes: `payload_bytes_max`, or the maximum packet size if that limit is off. Larger
+    /// payloads get 413.
     pub payload_bytes_max: usize,
 }
 
@@ -117,50 +118,50 @@ impl Default for PublishLimits {
 /// Renders all metrics as Prometheus text, format 0.0.4.
 pub type RenderMetrics = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// What the admin listener answers from the first moment on.
+/// Sources for the admin endpoints that are available as soon as the gateway starts.
 #[derive(Clone)]
 pub struct Probes {
-    /// What `/readyz` says.
+    /// Provides the `/readyz` response.
     pub readiness: Arc<dyn Readiness>,
-    /// What `/metrics` says.
+    /// Provides the `/metrics` response.
     pub metrics: RenderMetrics,
 }
 
-/// What the gateway asks once the node is a member of its cluster.
+/// The services that the gateway calls. They become available once the node has joined its cluster.
 #[derive(Clone)]
 pub struct Dependencies {
-    /// Answers the question. Its futures are polled on the gateway's threads.
+    /// Serves single status queries. Its futures are polled on the gateway's threads.
     pub presence: Arc<dyn PresenceStore>,
-    /// Answers the larger questions. Its futures are polled in `runtime`'s context.
+    /// Serves batch, detail, list and long-poll queries. Its futures are polled in `runtime`'s context.
     pub questions: Arc<dyn PresenceQueries>,
-    /// What streams of events are made of. Its futures are polled in `runtime`'s context.
+    /// The source of event streams. Its futures are polled in `runtime`'s context.
     pub feeds: Arc<dyn PresenceFeeds>,
-    /// `true` once readers of streams are to go to another node.
+    /// Becomes `true` when event stream readers must reconnect to another node.
     pub leaving: tokio::sync::watch::Receiver<bool>,
-    /// Credentials, permissions, quota.
+    /// Checks credentials, permissions and the quota.
     pub admission: Arc<dyn Admission>,
-    /// Takes messages and changes connections. Its futures are polled in `runtime`'s context.
+    /// Publishes messages and changes keep-alives. Its futures are polled in `runtime`'s context.
     pub data_plane: Arc<dyn DataPlane>,
-    /// What operators do to clients, for the management API. Its futures are polled in `runtime`'s context.
+    /// Runs operator actions on clients, for the management API. Its futures are polled in `runtime`'s context.
     pub clients: Arc<dyn ClientControl>,
-    /// Who wants which messages, for the management API. Its futures are polled in `runtime`'s context.
+    /// Lists subscribed topic filters, for the management API. Its futures are polled in `runtime`'s context.
     pub interests: Arc<dyn Interests>,
-    /// Who was not let in lately.
+    /// Lists recently rejected connections.
     pub refusals: Arc<dyn Refusals>,
     /// Retained messages, for the management API. Its futures are polled in `runtime`'s context.
     pub retained: Arc<dyn RetainedStore>,
     /// Users, policies, block rules and tokens, for the management API.
     pub access: Arc<dyn AccessControl>,
-    /// The members, for the management API.
+    /// Cluster membership, for the management API.
     pub membership: Arc<dyn Membership>,
     /// Backups, for the management API. They run in `runtime`.
     pub backups: Arc<dyn Backups>,
-    /// The instance's quota, to be shown.
+    /// Reports the instance's quota and its usage.
     pub quota: Arc<dyn QuotaBoard>,
-    /// What checks the credentials of clients on this node, in order.
+    /// This node's client authenticators, in the order in which they are tried.
     pub authenticators: Arc<[ConfiguredAuthenticator]>,
-    /// What this node logs.
+    /// Reads and sets this node's log level.
     pub log_level: Arc<dyn LogLevel>,
-    /// Password verification and the work for larger questions run here, never on the gateway's threads.
+    /// Password verification and expensive queries run on this runtime, never on the gateway's threads.
     pub runtime: tokio::runtime::Handle,
 }

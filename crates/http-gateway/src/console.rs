@@ -1,7 +1,7 @@
-//! The console: the files of the web page at the root of the admin listener, as they stand in `src/console/`, compiled in.
+//! Serves the web console's static files, compiled in from `src/console/`, at the root of the admin listener.
 //!
-//! What belongs here: which path is which file, and the headers that make a browser careful. What does not: any answer
-//! about the cluster. The page asks the management API and `/metrics` for those, with the credentials of who looks at it.
+//! The files contain no cluster data. The page fetches its data from the management API and `/metrics`, with the
+//! credentials of the signed-in user.
 
 use crate::error_response::{Problem, READ_METHODS};
 use actix_http::{
@@ -20,14 +20,14 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const SVG: &str = "image/svg+xml";
 
-/// Shown at the root.
+/// The file served at `/`.
 const PAGE: &str = "/console/index.html";
 
-/// Nothing from elsewhere, nothing inline, no frame around it, and no form that leaves it.
+/// Forbids external resources, inline scripts and styles, embedding in frames, and form submission.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Bytes of the digest that a tag shows.
+/// Number of SHA-256 bytes in an ETag.
 const TAG_BYTES: usize = 12;
 
 macro_rules! files {
@@ -36,7 +36,7 @@ macro_rules! files {
     };
 }
 
-/// Path, content type, text. The page itself is at `/`, see [`answer`].
+/// The path, content type and content of each file. The index page is served at `/`; see [`answer`].
 const FILES: &[(&str, &str, &str)] = files![
     "icon.svg" SVG,
     "index.html" HTML,
@@ -89,11 +89,11 @@ static SERVED: LazyLock<Vec<Served>> = LazyLock::new(|| {
     FILES.iter().map(served).collect()
 });
 
-/// The answer to a request for a file of the console; `None` where the path is none of them.
+/// Serves a console file. Returns `None` if the path is not a console file.
 pub(crate) fn answer(request: &Request) -> Option<Response<Bytes>> {
     let path = match request.path() {
         "/" => PAGE,
-        // It names its files as seen from the root.
+        // The index page uses links relative to the root, so it is served only at `/`.
         PAGE => return None,
         path => path,
     };
@@ -116,7 +116,7 @@ pub(crate) fn answer(request: &Request) -> Option<Response<Bytes>> {
 }
 
 const CAREFUL: &[(HeaderName, &str)] = &[
-    // Kept, and asked for again each time: after an upgrade no browser shows the page of before.
+    // Browsers must revalidate their cached copy each time, so they never show the old console after an upgrade.
     (CACHE_CONTROL, "no-cache"),
     (CONTENT_SECURITY_POLICY, POLICY),
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -139,7 +139,7 @@ fn tag(text: &str) -> HeaderValue {
         let _written = write!(tag, "{byte:02x}");
     }
     tag.push('"');
-    // Hexadecimal digits in quotes are always a header's value; an empty tag would only never match.
+    // Quoted hex digits are always a valid header value. The fallback, an empty ETag, would only cause cache misses.
     HeaderValue::from_str(&tag).unwrap_or(HeaderValue::from_static("\"\""))
 }
 

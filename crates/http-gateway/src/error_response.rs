@@ -1,7 +1,7 @@
-//! Every refusal as the client sees it: `application/problem+json` (RFC 9457) with a stable `code`.
+//! HTTP error responses, in the format `application/problem+json` (RFC 9457) with a stable `code`.
 //!
-//! `type` is `about:blank`, so `title` is the status phrase (RFC 9457, 4.2.1); programs read `code`. Texts are fixed:
-//! nothing of the request is echoed.
+//! `type` is `about:blank`, so `title` is the status phrase (RFC 9457, 4.2.1); programs should match on `code`. All
+//! texts are static, so a response never echoes request data.
 
 use crate::{
     data_plane::route::Route,
@@ -17,17 +17,17 @@ use rollcall_contracts::{
 };
 use serde::Serialize;
 
-/// Methods of what is only read on the admin listener.
+/// Allowed methods of read-only resources on the admin listener.
 pub(crate) const READ_METHODS: &str = "GET, HEAD";
-/// Methods of a member on the admin listener.
+/// Allowed methods of `/api/v1/nodes/{name}`.
 pub(crate) const MEMBER_METHODS: &str = "DELETE";
 
 /// RFC 7617, 2.1: user names and passwords are UTF-8.
 const CHALLENGE: &str = r#"Basic realm="rollcall", charset="UTF-8""#;
-/// When an answer that cannot be known now is worth another try.
+/// The `Retry-After` value of 503 responses.
 const UNAVAILABLE_RETRY_AFTER_S: u32 = 1;
 
-/// A refusal.
+/// An HTTP error response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Problem {
     pub(crate) status: StatusCode,
@@ -35,11 +35,11 @@ pub(crate) struct Problem {
     detail: &'static str,
     retry_after_s: Option<u32>,
     allow: Option<&'static str>,
-    /// Which of the client ids of a batch, from 0.
+    /// The zero-based index of the invalid client id in a batch.
     position: Option<usize>,
-    /// Of what was to change something and is a 503.
+    /// Set in a 503 response to a write: whether the write may have been applied.
     may_have_happened: Option<bool>,
-    /// `false` in every refusal of a change of keep-alive.
+    /// Always `false` in errors of the keep-alive endpoint; omitted elsewhere.
     success: Option<bool>,
 }
 
@@ -72,7 +72,7 @@ impl Problem {
         }
     }
 
-    /// A 503 that is worth another try.
+    /// Creates a 503 error with `Retry-After`.
     pub(crate) const fn unavailable(code: &'static str, detail: &'static str) -> Self {
         Problem {
             retry_after_s: Some(UNAVAILABLE_RETRY_AFTER_S),
@@ -80,131 +80,117 @@ impl Problem {
         }
     }
 
-    /// 403.
     pub(crate) const FORBIDDEN: Problem =
-        Problem::new(StatusCode::FORBIDDEN, "not_authorized", "no policy lets this account connect");
-    /// 403 for a query that covers all clients.
+        Problem::new(StatusCode::FORBIDDEN, "not_authorized", "no policy allows this user to connect");
     pub(crate) const FORBIDDEN_EVERYBODY: Problem = Problem::new(
         StatusCode::FORBIDDEN,
         "not_authorized",
-        "events and the list of all clients take role viewer, or a policy that allows sub on $events/#; a stream with \
-         client_id follows that one client",
+        "listing all clients or streaming their events requires role viewer, or a policy that allows sub on \
+         $events/#; to stream the events of one client, pass client_id",
     );
-    /// 403 of a change of keep-alive.
     pub(crate) const FORBIDDEN_CLIENT: Problem = Problem::new(
         StatusCode::FORBIDDEN,
         "not_authorized",
-        "the keep-alive of a client is changed by whom a policy lets connect as it, and by role operator",
+        "changing a client's keep-alive requires role operator, or a policy that allows connecting with that \
+         client id",
     );
-    /// 404 on the data plane.
     pub(crate) const NO_SUCH_QUESTION: Problem = Problem::new(
         StatusCode::NOT_FOUND,
         "not_found",
-        "there are GET or POST /client-id/{client-id}/status, POST /client-ids/status, GET \
-         /clients/{client-id}/presence, GET /clients, GET /presence/events, POST /topics/{topic} and POST /keep-alive; a \
-         client id or a topic is URL-encoded into one path segment",
+        "no such path; this port serves GET or POST /client-id/{client-id}/status, POST /client-ids/status, \
+         GET /clients/{client-id}/presence, GET /clients, GET /presence/events, POST /topics/{topic} and POST \
+         /keep-alive. URL-encode a client id or topic as one path segment. Management calls use the admin \
+         port",
     );
-    /// 404 on the admin listener.
     pub(crate) const NO_SUCH_ADMIN_PAGE: Problem = Problem::new(
         StatusCode::NOT_FOUND,
         "not_found",
-        "there are / (the console), /healthz, /readyz, /metrics and /api/v1/",
+        "no such path; the admin port serves / (the console), /healthz, /readyz, /metrics and /api/v1/",
     );
-    /// 404: no client of that id is on record.
     pub(crate) const NO_SUCH_CLIENT: Problem =
-        Problem::new(StatusCode::NOT_FOUND, "unknown_client", "no client of that id is on record");
-    /// 408: the body did not arrive in time.
+        Problem::new(StatusCode::NOT_FOUND, "unknown_client", "no client with this id is recorded");
     pub(crate) const BODY_TOO_SLOW: Problem =
-        Problem::new(StatusCode::REQUEST_TIMEOUT, "body_too_slow", "the request body did not arrive in time");
-    /// 400: the body broke off or is framed wrongly.
+        Problem::new(StatusCode::REQUEST_TIMEOUT, "body_too_slow", "timed out while reading the request body");
     pub(crate) const BAD_BODY: Problem =
         Problem::new(StatusCode::BAD_REQUEST, "bad_body", "the request body is incomplete or malformed");
-    /// 413.
     pub(crate) const BODY_TOO_LARGE: Problem = Problem::new(
         StatusCode::PAYLOAD_TOO_LARGE,
         "body_too_large",
-        "the status query needs no body; a small one is ignored, this one is too large",
+        "the request body is too large; this call takes no body, and ignores one only up to 64 KiB",
     );
-    /// 413 of a batch.
-    pub(crate) const BATCH_TOO_LARGE: Problem =
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", "a batch has at most 1 MiB; ask in several");
-    /// 400: no JSON at all.
-    pub(crate) const BAD_JSON: Problem = Problem::new(StatusCode::BAD_REQUEST, "bad_json", "the body is not JSON");
-    /// 400: JSON of another shape.
-    pub(crate) const BAD_BATCH: Problem =
-        Problem::new(StatusCode::BAD_REQUEST, "bad_batch", "a batch is {\"client_ids\":[\"…\"]} and nothing else");
-    /// 400: a batch of none.
+    pub(crate) const BATCH_TOO_LARGE: Problem = Problem::new(
+        StatusCode::PAYLOAD_TOO_LARGE,
+        "body_too_large",
+        "the batch is larger than 1 MiB; split it into smaller batches",
+    );
+    pub(crate) const BAD_JSON: Problem =
+        Problem::new(StatusCode::BAD_REQUEST, "bad_json", "the request body is not valid JSON");
+    pub(crate) const BAD_BATCH: Problem = Problem::new(
+        StatusCode::BAD_REQUEST,
+        "bad_batch",
+        "the body must be {\"client_ids\":[\"…\"]}, with no other fields",
+    );
     pub(crate) const NO_CLIENT_IDS: Problem =
-        Problem::new(StatusCode::BAD_REQUEST, "no_client_ids", "a batch names at least one client id");
-    /// 400: a batch of too many.
+        Problem::new(StatusCode::BAD_REQUEST, "no_client_ids", "a batch must contain at least one client id");
     pub(crate) const TOO_MANY_CLIENT_IDS: Problem =
-        Problem::new(StatusCode::BAD_REQUEST, "too_many_client_ids", "a batch names at most 1000 client ids");
-    /// 400: not a cursor of this list.
+        Problem::new(StatusCode::BAD_REQUEST, "too_many_client_ids", "a batch may contain at most 1000 client ids");
     pub(crate) const BAD_CURSOR: Problem = Problem::new(
         StatusCode::BAD_REQUEST,
         "bad_cursor",
-        "the cursor was not made by this cluster for a list with these filters; begin without one",
+        "the cursor is invalid, or was issued by another cluster or for other filters; start again without a \
+         cursor",
     );
-    /// 400: not a token of a stream of events.
     pub(crate) const BAD_TOKEN: Problem = Problem::new(
         StatusCode::BAD_REQUEST,
         "bad_token",
-        "from, or Last-Event-ID, is not the id of an event of this stream; it may have been cut short",
+        "from or Last-Event-ID is not a valid event id; it may have been truncated",
     );
-    /// 410: what came after the token is no longer kept.
     pub(crate) const POSITION_GONE: Problem = Problem::new(
         StatusCode::GONE,
         "position_gone",
-        "events after this id are no longer kept; read the state afresh and follow from a new position",
+        "events after this id are no longer retained; query the current state again and start a new stream",
     );
-    /// 410: the token belongs to another history.
     pub(crate) const OTHER_HISTORY: Problem = Problem::new(
         StatusCode::GONE,
         "other_history",
-        "this id belongs to another history than that of this cluster; read the state afresh and follow from a new \
-         position",
+        "this event id is not from this cluster's event history; query the current state again and start a \
+         new stream",
     );
-    /// 503 of a stream of events.
     pub(crate) const TOO_MANY_STREAMS: Problem =
-        Problem::unavailable("too_many_streams", "too many streams of events are open on this node; ask another one");
-    /// 400: the filter names nobody.
-    pub(crate) const UNKNOWN_NODE_PARAMETER: Problem =
-        Problem::new(StatusCode::BAD_REQUEST, "unknown_node", "query parameter node names no node of the cluster");
-    /// 503 of a batch.
+        Problem::unavailable("too_many_streams", "too many event streams are open on this node; try another node");
+    pub(crate) const UNKNOWN_NODE_PARAMETER: Problem = Problem::new(
+        StatusCode::BAD_REQUEST,
+        "unknown_node",
+        "query parameter node does not match any node of the cluster",
+    );
     pub(crate) const TOO_MANY_BATCHES: Problem =
-        Problem::unavailable("busy", "too many batches are answered on this node at once");
-    /// 503 of a list.
+        Problem::unavailable("busy", "too many batch queries are in progress on this node; retry later");
     pub(crate) const TOO_MANY_LISTS: Problem =
-        Problem::unavailable("busy", "too many lists are answered on this node at once");
-    /// 503 of a long poll.
-    pub(crate) const TOO_MANY_WAITS: Problem =
-        Problem::unavailable("too_many_waiting", "too many long polls wait on this node; ask without wait");
+        Problem::unavailable("busy", "too many list requests are in progress on this node; retry later");
+    pub(crate) const TOO_MANY_WAITS: Problem = Problem::unavailable(
+        "too_many_waiting",
+        "too many long polls are in progress on this node; retry later, or omit wait",
+    );
 
-    /// 403 of a publish.
     pub(crate) const FORBIDDEN_TOPIC: Problem = Problem::new(
         StatusCode::FORBIDDEN,
         "not_authorized",
-        "no policy lets this account publish to this topic as this client, or the topic is the broker's own",
+        "no policy allows this user to publish to this topic with this client id, or the topic is reserved \
+         for the broker",
     );
-    /// 413 of a publish.
-    pub(crate) const PAYLOAD_TOO_LARGE: Problem = Problem::new(
-        StatusCode::PAYLOAD_TOO_LARGE,
-        "body_too_large",
-        "the body is the payload, and larger than payload_bytes_max allows",
-    );
-    /// 503 of a publish.
+    pub(crate) const PAYLOAD_TOO_LARGE: Problem =
+        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", "the payload is larger than payload_bytes_max");
     pub(crate) const TOO_MANY_PUBLISHES: Problem =
-        Problem::unavailable("busy", "too many messages are taken on this node at once");
-    /// 503 of a change of keep-alive.
+        Problem::unavailable("busy", "too many publish requests are in progress on this node; retry later");
     pub(crate) const TOO_MANY_KEEP_ALIVES: Problem =
-        Problem::unavailable("busy", "too many keep-alives are changed by this node at once");
+        Problem::unavailable("busy", "too many keep-alive changes are in progress on this node; retry later");
 
-    /// 400: no topic name, for this reason.
     pub(crate) const fn bad_topic(detail: &'static str) -> Problem {
         Problem::new(StatusCode::BAD_REQUEST, "bad_topic", detail)
     }
 
-    /// As the answer to this: what changes nothing else says whether it may have happened.
+    /// Adds the endpoint-specific fields: `may_have_happened` to a 503 from a write, and `success` to a keep-alive
+    /// error.
     pub(crate) fn on(self, route: Route) -> Problem {
         let unknown = self.status == StatusCode::SERVICE_UNAVAILABLE && route.changes();
         Problem {
@@ -218,31 +204,36 @@ impl Problem {
         let problem = match may_have_happened {
             true => Problem::unavailable(
                 "unconfirmed",
-                "it was not confirmed in time that this has happened; it may have, or may yet",
+                "the operation was not confirmed in time; it may have been applied, or may still be applied",
             ),
-            false => Problem::unavailable("not_applied", "this could not be done now, and has not happened"),
+            false => Problem::unavailable(
+                "not_applied",
+                "the operation is temporarily unavailable and was not applied; retry later",
+            ),
         };
         Problem { may_have_happened: Some(may_have_happened), ..problem }
     }
 
-    /// 405 with the methods that there are.
+    /// Creates a 405 error with an `Allow` header.
     pub(crate) const fn method_not_allowed(allow: &'static str) -> Problem {
-        let problem =
-            Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", "the Allow header names the methods");
+        let problem = Problem::new(
+            StatusCode::METHOD_NOT_ALLOWED,
+            "method_not_allowed",
+            "this path does not support the method; see the Allow header",
+        );
         Problem { allow: Some(allow), ..problem }
     }
 
-    /// About the client id at this place of a batch.
+    /// Sets the index of the batch entry that caused the error.
     pub(crate) fn at(self, position: usize) -> Problem {
         Problem { position: Some(position), ..self }
     }
 
-    /// With a sentence that fits better.
     pub(crate) fn saying(self, detail: &'static str) -> Problem {
         Problem { detail, ..self }
     }
 
-    /// The response. Its body is left out by the HTTP layer where the method is HEAD.
+    /// Builds the HTTP response. Actix omits the body for HEAD requests.
     pub(crate) fn response(&self) -> Response<Bytes> {
         let body = Body {
             r#type: "about:blank",
@@ -254,7 +245,7 @@ impl Problem {
             may_have_happened: self.may_have_happened,
             success: self.success,
         };
-        // Plain strings and a number: encoding cannot fail, and an empty body would still carry the right status.
+        // Serializing strings and numbers cannot fail, and even an empty body would carry the right status.
         let body = serde_json::to_vec(&body).unwrap_or_default();
         let mut response = Response::with_body(self.status, Bytes::from(body));
         let headers = response.headers_mut();
@@ -273,7 +264,7 @@ impl Problem {
     }
 }
 
-/// 204 with the methods that there are.
+/// Builds the 204 response to an OPTIONS request.
 pub(crate) fn options(allow: &'static str) -> Response<Bytes> {
     let mut response = Response::with_body(StatusCode::NO_CONTENT, Bytes::new());
     response.headers_mut().insert(ALLOW, HeaderValue::from_static(allow));
@@ -284,7 +275,7 @@ impl From<AuthError> for Problem {
     fn from(error: AuthError) -> Self {
         match error {
             AuthError::Rejected => {
-                Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", "user name or password missing or wrong")
+                Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", "the user name or password is missing or wrong")
             }
             AuthError::Expired => {
                 Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", "the credentials have expired")
@@ -294,11 +285,11 @@ impl From<AuthError> for Problem {
                 ..Problem::new(
                     StatusCode::TOO_MANY_REQUESTS,
                     "too_many_auth_failures",
-                    "too many failed authentications from this address",
+                    "too many failed authentication attempts from this address; retry later",
                 )
             },
             AuthError::Unavailable => {
-                Problem::unavailable("accounts_unavailable", "the credentials cannot be checked now")
+                Problem::unavailable("accounts_unavailable", "authentication is temporarily unavailable; retry later")
             }
         }
     }
@@ -308,12 +299,16 @@ impl From<QueryRefusal> for Problem {
     fn from(refusal: QueryRefusal) -> Self {
         match refusal {
             QueryRefusal::OverQuota { retry_after_ms } => Problem {
-                // A header has whole seconds (RFC 9110, 10.2.3).
+                // `Retry-After` takes whole seconds (RFC 9110, 10.2.3).
                 retry_after_s: Some(u32::try_from(retry_after_ms.div_ceil(1_000)).unwrap_or(u32::MAX)),
-                ..Problem::new(StatusCode::TOO_MANY_REQUESTS, "over_quota", "the instance's quota is used up")
+                ..Problem::new(
+                    StatusCode::TOO_MANY_REQUESTS,
+                    "over_quota",
+                    "the instance's quota is exceeded; retry later",
+                )
             },
             QueryRefusal::NoGrant => {
-                Problem::unavailable("no_quota_grant", "this node holds no valid share of the instance's quota")
+                Problem::unavailable("no_quota_grant", "this node currently has no share of the instance's quota")
             }
         }
     }
@@ -322,8 +317,10 @@ impl From<QueryRefusal> for Problem {
 impl From<StatusError> for Problem {
     fn from(error: StatusError) -> Self {
         match error {
-            StatusError::NoQuorum => Problem::unavailable("no_quorum", "no quorum confirmed the answer in time"),
-            StatusError::Busy => Problem::unavailable("busy", "too many questions wait on this node"),
+            StatusError::NoQuorum => {
+                Problem::unavailable("no_quorum", "timed out waiting for a quorum to confirm the read")
+            }
+            StatusError::Busy => Problem::unavailable("busy", "too many queries are pending on this node; retry later"),
             StatusError::NotReady => Problem::unavailable("not_ready", "this node is starting or stopping"),
         }
     }
@@ -337,7 +334,7 @@ impl From<PublishError> for Problem {
             PublishError::RetainedLimit => Problem::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 "retained_limit",
-                "a limit of retained messages is reached: their number, or the size of one",
+                "the limit on the number or size of retained messages is reached",
             ),
             PublishError::QueueFull => Problem::new(
                 StatusCode::TOO_MANY_REQUESTS,
@@ -376,7 +373,7 @@ impl From<KeepAliveError> for Problem {
             KeepAliveError::Off => Problem::new(
                 StatusCode::CONFLICT,
                 "no_keep_alive",
-                "the client connected without a keep-alive, and none can be given to it",
+                "cannot change the keep-alive of a client that connected with keep-alive 0",
             ),
             KeepAliveError::NoAnswer(error) => Problem::from(error),
             KeepAliveError::Unavailable { may_have_happened } => Problem::not_applied(may_have_happened),
@@ -388,8 +385,10 @@ impl From<BadClientId> for Problem {
     fn from(error: BadClientId) -> Self {
         let detail = match error {
             BadClientId::Empty => "the client id is empty",
-            BadClientId::BadEscape => "the client id has a percent sign without two hexadecimal digits",
-            BadClientId::NotUtf8 => "the client id is not UTF-8",
+            BadClientId::BadEscape => {
+                "the client id has an invalid percent-escape: % must be followed by two hexadecimal digits"
+            }
+            BadClientId::NotUtf8 => "the client id is not valid UTF-8",
             BadClientId::Null => "the client id contains U+0000",
             BadClientId::TooLong => "the client id is too long",
         };
@@ -400,12 +399,13 @@ impl From<BadClientId> for Problem {
 impl From<BadParameter> for Problem {
     fn from(error: BadParameter) -> Self {
         let detail = match error {
-            BadParameter::ClientId(_) => "query parameter client_id is no client id",
-            BadParameter::Repeated("client_id") => "query parameter client_id has several values",
-            BadParameter::Repeated(_) => "a query parameter has several values",
+            BadParameter::ClientId(_) => "query parameter client_id is not a valid client id",
+            BadParameter::Repeated("client_id") => "query parameter client_id has several different values",
+            BadParameter::Repeated(_) => "a query parameter has several different values",
             BadParameter::Value(sentence) => sentence,
             BadParameter::Unknown => {
-                "the parameters are client_id, prefix, node, username, online, since, limit and cursor"
+                "unknown query parameter; GET /clients accepts client_id, prefix, node, username, online, \
+                 since, limit and cursor"
             }
         };
         Problem::new(StatusCode::BAD_REQUEST, "bad_parameter", detail)

@@ -1,5 +1,5 @@
-//! The gateway's life: one thread that owns an actix system with a server for the data plane and one for the admin
-//! listener, started and stopped from outside.
+//! Starts and stops the gateway. One thread owns an actix system with two servers: the data plane and the admin
+//! listener.
 
 use crate::{
     admin::AdminFactory,
@@ -23,29 +23,29 @@ use std::{
     time::Duration,
 };
 
-/// Connections the kernel holds for a listener that is not accepting fast enough.
+/// The listen backlog: the number of connections that the kernel queues until they are accepted.
 const BACKLOG: u32 = 4096;
-/// The admin listener serves probes and scrapes.
+/// A small limit suffices, because the admin listener mainly serves probes and metric scrapes.
 const ADMIN_CONNECTIONS_MAX: usize = 1024;
-/// A client that does not end its half of a closed connection is cut after this.
+/// How long to wait for a client to close its side of a connection before dropping the connection.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where a running gateway listens.
+/// The addresses on which a running gateway listens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Addresses {
-    /// Data plane in the clear.
+    /// The plaintext data plane.
     pub http: Option<SocketAddr>,
-    /// Data plane over TLS.
+    /// The TLS data plane.
     pub https: Option<SocketAddr>,
-    /// Health and metrics.
+    /// Health probes, metrics and management.
     pub admin: Option<SocketAddr>,
 }
 
-/// A running gateway. Dropping it stops it without waiting; [`Gateway::stop`] lets requests end.
+/// A running gateway. Dropping it stops it immediately; [`Gateway::stop`] waits for in-flight requests.
 pub struct Gateway {
     addresses: Addresses,
     running: Mutex<Option<Running>>,
-    /// Kept as long as they are shown: it is they who watch their files.
+    /// Kept alive while the listeners use them, because they watch their files for changes.
     _certificates: [Option<Arc<Certificates>>; 2],
 }
 
@@ -60,11 +60,12 @@ struct Started {
 }
 
 impl Gateway {
-    /// Opens the listeners and serves them on threads of its own. Blocks only until they are open. The metrics
-    /// recorder must be installed before. Until `parts` is filled, everything that needs them is answered with 503.
+    /// Opens the listeners and serves them on dedicated threads. Blocks until the listeners are open. The metrics
+    /// recorder must already be installed. Until `parts` is set, requests that need the dependencies get 503.
     ///
     /// # Errors
-    /// When a listener cannot be opened, the certificate is unusable or the thread cannot be started; nothing runs then.
+    /// Fails if a listener cannot be opened, the certificate is unusable or the thread cannot be spawned. No server is
+    /// left running.
     pub fn start(
         config: GatewayConfig,
         probes: Probes,
@@ -80,9 +81,10 @@ impl Gateway {
             .name("http-gateway".into())
             .spawn(move || System::new().block_on(run(config, probes, parts, sender)))
             .map_err(|error| GatewayError::Thread(error.to_string()))?;
-        let (addresses, handles) =
-            receiver.recv().map_err(|_| GatewayError::Thread("it ended before it listened".into()))??;
-        tracing::info!(?addresses, "http gateway listens");
+        let (addresses, handles) = receiver
+            .recv()
+            .map_err(|_| GatewayError::Thread("the thread exited before it opened its listeners".into()))??;
+        tracing::info!(?addresses, "HTTP gateway is listening");
         if let Some(admin) = addresses.admin {
             let scheme = if has_admin_tls { "https" } else { "http" };
             tracing::info!("the console is at {scheme}://{admin}/");
@@ -90,20 +92,20 @@ impl Gateway {
         Ok(Gateway { addresses, running: Mutex::new(Some(Running { handles, thread })), _certificates: certificates })
     }
 
-    /// Where it listens, with the ports that were given out.
+    /// Returns the bound addresses, including ports that the operating system assigned.
     #[must_use]
     pub fn addresses(&self) -> Addresses {
         self.addresses
     }
 
-    /// False once it was stopped, or its thread ended by itself.
+    /// Returns false once the gateway was stopped or its thread has exited.
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.running.lock().as_ref().is_some_and(|running| !running.thread.is_finished())
     }
 
-    /// Accepts nothing new, lets requests in progress end (at most `shutdown_timeout`), closes the connections and ends
-    /// the threads. A second call does nothing.
+    /// Stops accepting connections, waits up to `shutdown_timeout` for in-flight requests, then closes the connections
+    /// and joins the threads. A second call does nothing.
     pub async fn stop(&self) {
         let Some(Running { handles, thread }) = self.running.lock().take() else { return };
         for stopping in handles.iter().map(|handle| handle.stop(true)).collect::<Vec<_>>() {
@@ -111,7 +113,7 @@ impl Gateway {
         }
         let joined = tokio::task::spawn_blocking(move || thread.join()).await;
         if !matches!(joined, Ok(Ok(()))) {
-            tracing::error!("the http gateway's thread did not end well");
+            tracing::error!("the HTTP gateway thread did not exit cleanly");
         }
     }
 }
@@ -138,7 +140,7 @@ async fn run(
     let Started { addresses, servers } = match open(config, probes, parts) {
         Ok(started) => started,
         Err(error) => {
-            // The receiver waits in `start`; were it gone, nobody would need the error.
+            // `start` is waiting for this result. If the receiver is gone, no caller needs the error.
             let _sent = sender.send(Err(error));
             return;
         }
@@ -149,7 +151,7 @@ async fn run(
     }
     for outcome in futures_util::future::join_all(servers).await {
         if let Err(error) = outcome {
-            tracing::error!(%error, "an http server ended with an error");
+            tracing::error!(%error, "HTTP server exited with an error");
         }
     }
 }
@@ -157,7 +159,7 @@ async fn run(
 fn open(config: GatewayConfig, probes: Probes, parts: Arc<OnceLock<Dependencies>>) -> Result<Started, GatewayError> {
     let factory = WorkerFactory::new(&config, parts);
     let data_plane = factory.clone();
-    // Everything that can fail comes first: a server that runs cannot be taken back.
+    // Do all fallible work first, because starting a server cannot be undone.
     let http = config.http.map(listener).transpose()?;
     let https = config.https.map(|(listen, tls)| Ok::<_, GatewayError>((listener(listen)?, tls))).transpose()?;
     let admin = config.admin.map(listener).transpose()?;
@@ -195,7 +197,7 @@ fn open(config: GatewayConfig, probes: Probes, parts: Arc<OnceLock<Dependencies>
             server = server.listen(listener).map_err(GatewayError::Listener)?;
         }
         if let Some(((listener, _), certificates)) = https {
-            // The HTTP layer adds its protocols (`h2`, `http/1.1`) to a copy.
+            // Actix adds its ALPN protocols (`h2`, `http/1.1`) to this copy of the configuration.
             let tls = certificates.server_config().as_ref().clone();
             server = server.listen_rustls_0_23(listener, tls).map_err(GatewayError::Listener)?;
         }
@@ -240,7 +242,7 @@ fn listener(listen: Listen) -> Result<(TcpListener, SocketAddr), GatewayError> {
     }
 }
 
-/// Binds with a backlog of its own choice, which the standard library's listener does not offer.
+/// Binds with a custom backlog, which the standard library's listener does not support.
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,

@@ -1,5 +1,5 @@
-//! Polls a future inside another tokio runtime's context, so that the timers and blocking tasks it starts are that
-//! runtime's. Nothing is spawned: the future lives and is dropped where it is awaited.
+//! Polls a future inside another tokio runtime's context, so that its timers and blocking tasks use that runtime. No
+//! task is spawned: the awaiting task owns and drops the future.
 
 use std::{
     future::Future,
@@ -8,7 +8,6 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-/// See the module.
 pub(crate) struct InRuntime<'a, F> {
     pub(crate) runtime: &'a Handle,
     pub(crate) future: Pin<&'a mut F>,

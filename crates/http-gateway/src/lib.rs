@@ -1,11 +1,11 @@
-//! The HTTP edge: answers "is this client online?" and larger questions on the data plane and takes messages there; health,
-//! metrics, management and the console on the admin listener.
+//! The HTTP servers. The data plane serves presence queries and accepts published messages. The admin listener serves
+//! health probes, metrics, the management API and the console.
 //!
-//! What belongs here: the HTTP protocol, the raw request path, the mapping of every refusal to a status and a stable
-//! code. What does not: credentials, policies and quotas (`Admission`), the answer itself (`PresenceStore`), what
-//! readiness means (`Readiness`), configuration files.
+//! This crate handles the HTTP protocol, parses raw request paths and maps each error to a status and a stable code.
+//! Other crates implement credentials, policies and quotas (`Admission`), status lookups (`PresenceStore`) and
+//! readiness (`Readiness`).
 //!
-//! Start reading at [`Gateway`], then `status` (one query from head to answer) and `error_response`.
+//! Start reading at [`Gateway`], then `status` (one complete query) and `error_response`.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! Names and handles of the gateway's metrics. Handles are fetched once per worker, when the recorder must already be
-//! installed.
+//! The gateway's metrics. Each worker fetches its handles once, so the recorder must be installed before the workers
+//! start.
 
 use crate::{data_plane::route::Route, error_response::Problem};
 use actix_http::StatusCode;
@@ -13,27 +13,27 @@ use std::{
 
 /// Status queries answered, by HTTP status.
 pub(crate) const STATUS_QUERIES_TOTAL: &str = "rollcall_status_queries_total";
-/// Seconds from a query's complete head to its answer. A sample (at most 1000 a second and worker), so its count is
-/// not the number of queries: `rollcall_status_queries_total` is.
+/// Status query latency, from the complete request head to the response. Each worker samples at most 1000 queries per
+/// second, so use `rollcall_status_queries_total` to count queries.
 pub(crate) const STATUS_QUERY_SECONDS: &str = "rollcall_status_query_seconds";
 
 /// Queries other than a single status, by kind and HTTP status.
 pub(crate) const QUESTIONS_TOTAL: &str = "rollcall_questions_total";
-/// Seconds from a larger question's complete head to its answer, but for long polls. A sample like that of status queries.
+/// Latency of queries other than a single status or a long poll. Sampled like the status query latency.
 pub(crate) const QUESTION_SECONDS: &str = "rollcall_question_seconds";
-/// Messages and changes asked for, by call and HTTP status.
+/// Publish and keep-alive requests, by call and HTTP status.
 pub(crate) const CALLS_TOTAL: &str = "rollcall_http_calls_total";
-/// Seconds from such a call's complete head to its answer. A sample like that of status queries.
+/// Latency of publish and keep-alive requests. Sampled like the status query latency.
 pub(crate) const CALL_SECONDS: &str = "rollcall_http_call_seconds";
-/// Limits reached; described where MQTT counts them.
+/// Counts requests that hit a limit. The MQTT code registers this metric's help text.
 pub(crate) const LIMITED_TOTAL: &str = "rollcall_quota_limited_total";
-/// Long polls in progress.
 pub(crate) const LONG_POLLS_WAITING: &str = "rollcall_long_polls_waiting";
 
-/// A recorder keeps each observation until it is next drained, so there is a bound to how many come in.
+/// Minimum time between latency samples. The recorder keeps every sample until it is drained, so the rate must be
+/// bounded.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The statuses a query can have, with their labels.
+/// The HTTP statuses of responses, with their metric labels.
 const CODES: [(u16, &str); 15] = [
     (200, "200"),
     (204, "204"),
@@ -52,7 +52,7 @@ const CODES: [(u16, &str); 15] = [
     (0, "other"),
 ];
 
-/// One worker's handles.
+/// One worker's metric handles for status queries.
 pub(crate) struct StatusMetrics {
     by_code: [Counter; CODES.len()],
     seconds: Histogram,
@@ -70,7 +70,7 @@ impl StatusMetrics {
         }
     }
 
-    /// Counts one answer; measures it when the last measurement is long enough ago.
+    /// Counts one response, and records its latency if a sample is due.
     pub(crate) fn answered(&self, status: StatusCode, began: Instant) {
         self.by_code[place_of(status)].increment(1);
         if is_due(&self.sampled_at, began) {
@@ -84,7 +84,7 @@ fn place_of(status: StatusCode) -> usize {
     CODES.iter().position(|(known, _)| *known == code).unwrap_or(CODES.len() - 1)
 }
 
-/// Whether the last sample is long enough ago; then this is one.
+/// Returns true if a latency sample is due, and if so stores `began` as the last sample time.
 fn is_due(sampled_at: &Cell<Option<Instant>>, began: Instant) -> bool {
     let due = sampled_at.get().is_none_or(|at| began.saturating_duration_since(at) >= SAMPLE_INTERVAL);
     if due {
@@ -93,7 +93,7 @@ fn is_due(sampled_at: &Cell<Option<Instant>>, began: Instant) -> bool {
     due
 }
 
-/// One worker's handles for the larger questions.
+/// One worker's metric handles for all requests except single status queries.
 pub(crate) struct QuestionMetrics {
     batch: OneQuestion,
     presence: OneQuestion,
@@ -121,7 +121,6 @@ impl OneQuestion {
         }
     }
 
-    /// Of what changes something.
     fn call(call: &'static str) -> Self {
         OneQuestion {
             by_code: CODES.map(|(_, label)| counter!(CALLS_TOTAL, "call" => call, "code" => label)),
@@ -154,7 +153,7 @@ impl QuestionMetrics {
         }
     }
 
-    /// Counts one answer, and measures now and then.
+    /// Counts one response, and records its latency if a sample is due.
     pub(crate) fn answered(&self, route: Route, status: StatusCode, began: Instant) {
         let question = match route {
             Route::Batch => &self.batch,
@@ -171,25 +170,26 @@ impl QuestionMetrics {
         }
     }
 
-    /// Counts the answer of a long poll. How long it took says nothing of this node.
+    /// Counts a long poll's response. Its duration is not recorded, because it does not reflect this node's
+    /// performance.
     pub(crate) fn wait_answered(&self, status: StatusCode) {
         self.wait.by_code[place_of(status)].increment(1);
     }
 
-    /// Counts a long poll that finds no place.
+    /// Counts a long poll that exceeds the concurrency limit, and returns the error for it.
     pub(crate) fn no_place_to_wait(&self) -> Problem {
         self.no_place_to_wait.increment(1);
         Problem::TOO_MANY_WAITS
     }
 
-    /// One more long poll waits, until this is dropped.
+    /// Counts a long poll as waiting until the returned guard is dropped.
     pub(crate) fn waiting(&self) -> WaitingPoll {
         self.waiting.increment(1);
         WaitingPoll(self.waiting.clone())
     }
 }
 
-/// See [`QuestionMetrics::waiting`].
+/// Decrements the gauge of waiting long polls on drop.
 pub(crate) struct WaitingPoll(Gauge);
 
 impl Drop for WaitingPoll {

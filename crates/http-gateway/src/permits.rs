@@ -1,4 +1,5 @@
-//! How many may do something costly at once, or how much they may hold. Who finds no permit is refused; nobody queues.
+//! A non-blocking semaphore that limits concurrent requests or in-flight bytes. A request that gets no permit is
+//! rejected, not queued.
 
 use std::sync::{
     Arc,
@@ -12,7 +13,7 @@ pub(crate) struct Permits {
     permits: usize,
 }
 
-/// A permit, or several; free again when dropped.
+/// One or more permits, released on drop.
 pub(crate) struct Permit {
     of: Arc<AtomicUsize>,
     count: usize,
@@ -27,7 +28,7 @@ impl Permits {
         self.take_many(1)
     }
 
-    /// So many permits, or none at all.
+    /// Acquires all `count` permits, or none.
     pub(crate) fn take_many(&self, count: usize) -> Option<Permit> {
         let more = |taken: usize| taken.checked_add(count).filter(|taken| *taken <= self.permits);
         self.taken.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more).ok()?;

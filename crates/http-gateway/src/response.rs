@@ -1,4 +1,4 @@
-//! Documents, on either listener: never kept by a cache.
+//! Builds responses with `Cache-Control: no-store`, for all listeners.
 
 use actix_http::{
     Response, StatusCode,
@@ -7,10 +7,8 @@ use actix_http::{
 use bytes::Bytes;
 use serde::Serialize;
 
-/// The content type of documents.
 pub(crate) const JSON: &str = "application/json";
 
-/// A page of a content type.
 pub(crate) fn page(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Bytes> {
     let mut response = Response::with_body(status, body);
     let headers = response.headers_mut();
@@ -19,8 +17,8 @@ pub(crate) fn page(status: StatusCode, content_type: &'static str, body: Bytes) 
     response
 }
 
-/// A JSON document.
+/// Builds an uncached JSON response.
 pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response<Bytes> {
-    // Strings, numbers and flags: encoding cannot fail, and the status alone is an answer.
+    // Serializing strings, numbers and booleans cannot fail, and even an empty body would carry the right status.
     page(status, JSON, Bytes::from(serde_json::to_vec(body).unwrap_or_default()))
 }

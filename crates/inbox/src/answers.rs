@@ -1,4 +1,4 @@
-//! What operators ask of a group.
+//! Executes [`Query`] requests against the state of an inbox group.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
@@ -12,19 +12,18 @@ use crate::parts::subscribed::Subscribed;
 use crate::query::{Answer, Counts, FilterUse, Member, Query, SessionView};
 use crate::state::InboxState;
 
-/// A page ends with the row that reaches so many bytes.
+/// A page ends with the row that reaches this size.
 const PAGE_BYTES: usize = 512 << 10;
-/// Counted for a row beside its texts.
+/// The estimated size of a row, excluding its strings.
 const ROW_BYTES: usize = 64;
 
 impl InboxState {
-    /// Time of the last entry.
+    /// Returns the time of the last applied entry.
     #[must_use]
     pub fn time(&self) -> ClusterTime {
         self.stored.time
     }
 
-    /// What it holds.
     #[must_use]
     pub fn counts(&self) -> Counts {
         Counts {
@@ -38,13 +37,13 @@ impl InboxState {
         }
     }
 
-    /// The epoch under which the client's inbox was last attached.
+    /// Returns the epoch of the last connection that attached to the client's inbox.
     #[must_use]
     pub fn epoch_of(&self, client_id: &ClientId) -> Option<Epoch> {
         self.inbox_of(client_id).map(|(_, inbox)| inbox.epoch)
     }
 
-    /// Answers operators. A session whose time is over is not shown.
+    /// Executes a query. Expired sessions are omitted.
     #[must_use]
     pub fn answer(&self, query: &Query, now: ClusterTime) -> Answer {
         let now = now.max(self.stored.time);

@@ -1,4 +1,4 @@
-//! What enters the log of an inbox group. Stored enums grow only at their end.
+//! The commands in an inbox group's log. These types are stored, so add enum variants only at the end.
 
 use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
@@ -9,253 +9,249 @@ use rollcall_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// One connection at one inbox. A group never gives the same one twice.
+/// Identifies the binding of one connection to one inbox. A group never reuses an id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Attachment(pub u64);
 
 /// One log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// The leader's time.
+    /// The leader's cluster time.
     pub now: ClusterTime,
     /// Applied in order.
     pub steps: Vec<Step>,
 }
 
-/// A part of an entry, with an outcome of its own.
+/// A part of a log entry that has its own outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Of a serving node.
+    /// Client operations from a serving node.
     Batch(Batch),
-    /// Of anybody; harmless when repeated.
+    /// An idempotent step that any node may propose.
     Housekeeping(Housekeeping),
 }
 
-/// Operations of one node. The next batch leaves when this one is answered, and a repeated one gets the same outcomes.
+/// The operations of one node. The node sends its next batch only after the response to this one. A retried batch
+/// returns the same outcomes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
-    /// Who sends it.
+    /// The node and incarnation that send the batch.
     pub owner: Owner,
-    /// Counts the owner's batches to this group, from 1.
+    /// The sequence number of the owner's batches to this group, starting at 1.
     pub number: OperationNumber,
     /// Applied in order.
     pub operations: Vec<Operation>,
 }
 
-/// What a serving node asks. One that names a former attachment is [`crate::Outcome::Stale`].
+/// A request from a serving node. An operation that names an outdated attachment results in [`crate::Outcome::Stale`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// A connection takes the inbox of its client.
+    /// Attaches a connection to its client's inbox.
     Attach(Box<Attach>),
-    /// The connection is over. With expiry 0 the session ends.
+    /// Detaches a closed connection. An expiry interval of 0 also ends the session.
     Detach {
-        /// The last report.
+        /// The connection's final progress report.
         progress: Progress,
-        /// No message from this number on was sent over this connection.
+        /// The connection sent no message with this number or a higher one.
         sent: u64,
-        /// Seconds that the session is kept.
+        /// The session expiry interval.
         expiry_s: u32,
     },
-    /// Adds subscriptions, or replaces their options. One without a bookmark keeps the bookmark that it had.
+    /// Adds subscriptions or replaces their options. A subscription without a retained offset keeps its previous
+    /// offset.
     Subscribe(Attachment, Vec<Subscription>),
-    /// Removes subscriptions.
     Unsubscribe(Attachment, Vec<String>),
-    /// How far readers have come. Lines of former attachments are passed over, and named in the outcome.
+    /// Reports delivery progress. Reports from outdated attachments are ignored and listed in the outcome.
     Progress(Vec<Progress>),
-    /// A message for the inboxes that want it.
+    /// Appends a message to the inboxes with matching subscriptions.
     Publish(Publish),
-    /// A QoS 2 message of a client of this group. One whose identifier is noted is only acknowledged again.
+    /// Accepts a QoS 2 message from a client of this group. A duplicate of a recorded packet id is only acknowledged
+    /// again.
     Accept {
-        /// The publisher's.
+        /// The publisher's attachment.
         attachment: Attachment,
-        /// Noted until its PUBREL.
+        /// Recorded until the client sends PUBREL.
         packet_id: NonZeroU16,
-        /// With the recipients in this group; `None` when no inbox anywhere wants it.
+        /// The message with its recipients in this group; `None` if it matches no inbox in any group.
         publish: Option<Publish>,
-        /// Other groups take it from here.
+        /// The recipients in other groups. Those groups ingest the message from this group's log.
         others: Vec<(InboxGroup, Recipients)>,
     },
-    /// A message for the session that was last attached under this epoch or a later one, whatever its filters.
+    /// Appends a message to one session regardless of its filters, if the session was last attached at this epoch or
+    /// later.
     Send(ClientId, Epoch, Direct),
-    /// Retained messages for a subscription with a bookmark, while they fit in the lower half of the inbox. A topic that
-    /// had a live retained message since the SUBSCRIBE is passed over.
+    /// Copies retained messages for a subscription that has a retained offset, until the inbox is half full. Skips
+    /// topics on which a new retained message was published after the SUBSCRIBE.
     CopyRetained {
-        /// The subscriber's.
+        /// The subscriber's attachment.
         attachment: Attachment,
-        /// The subscription, which gives QoS and identifier.
+        /// Identifies the subscription, which determines the QoS and the subscription id.
         filter: String,
-        /// Where the messages were read.
+        /// The partition that the messages were read from.
         partition: PartitionId,
-        /// In the order of their topics. The bookmark moves behind each.
+        /// Ordered by topic. The retained offset advances past each message.
         messages: Vec<Arc<Message>>,
-        /// The bookmark goes once these are copied.
+        /// If true, the retained offset is removed once all these messages are copied.
         is_last: bool,
     },
-    /// A part of a session that comes from a node's memory or from a backup.
+    /// Imports a part of a session from a node's memory or from a backup.
     Import(Attachment, Box<Import>),
 }
 
-/// A connection, and the session that its claim named.
+/// A request to attach a connection to the session that its claim specifies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attach {
-    /// The client.
     pub client_id: ClientId,
-    /// Of the claim. An inbox that has seen a later one refuses.
+    /// The epoch of the claim. The attach is rejected if the inbox has seen a later epoch.
     pub epoch: Epoch,
-    /// The epoch with which the session began; 0 for one that began without an inbox. Any other session ends.
+    /// The epoch at which the session started; 0 if it started without an inbox. An existing session with a different
+    /// value is ended.
     pub session: Epoch,
-    /// Whose session it is.
     pub username: Arc<str>,
-    /// What permissions are checked against while the client is away; the broker's own bytes.
+    /// Opaque broker data that is used to check permissions while the client is offline.
     pub identity: Vec<u8>,
-    /// Seconds that the session outlives this connection.
+    /// The session expiry interval.
     pub expiry_s: u32,
-    /// A new inbox awaits [`Operation::Import`], and sets aside what matches meanwhile. A later attach finds no session
-    /// in one that still awaits.
+    /// If true, a new inbox waits for [`Operation::Import`] and buffers matching messages until then. A later attach
+    /// does not resume an inbox that is still waiting.
     pub imports: bool,
 }
 
-/// One subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscription {
-    /// The whole filter, `$share/…` included.
+    /// The full filter, including any `$share/…` prefix.
     pub filter: String,
-    /// Granted. A message that comes to QoS 0 for a session enters no inbox.
+    /// The granted QoS. A message whose effective QoS is 0 is not stored in the inbox.
     pub qos: QoS,
-    /// The client's own messages are left out.
     pub no_local: bool,
-    /// The RETAIN flag comes through.
     pub retain_as_published: bool,
-    /// The identifier that the client gave.
     pub subscription_id: Option<NonZeroU32>,
-    /// Retained messages are still owed from here on.
+    /// If set, the retained messages after this offset still have to be copied.
     pub retained: Option<RetainedBookmark>,
 }
 
-/// How far retained messages are copied; the default is the beginning.
+/// How far retained messages have been copied for a subscription. The default is the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetainedBookmark {
-    /// Earlier partitions are done.
+    /// All earlier partitions are complete.
     pub partition: PartitionId,
-    /// The last topic copied of this one.
+    /// The last topic copied from this partition.
     pub after: Option<String>,
 }
 
-/// What has happened at one connection since its last report.
+/// The delivery progress of one connection since its last report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The connection's.
     pub attachment: Attachment,
     /// All messages with a lower number are finished.
     pub below: u64,
-    /// Later ones that are finished, too.
+    /// Messages with higher numbers that finished out of order.
     pub finished: Vec<u64>,
-    /// Messages whose PUBREC came. Only PUBREL is owed for them.
+    /// Messages for which PUBREC was received. Only their PUBREL is pending.
     pub received: Vec<u64>,
-    /// Identifiers of the client's own messages whose PUBREL came.
+    /// Packet ids of the client's own messages for which PUBREL was received.
     pub released: Vec<NonZeroU16>,
 }
 
-/// A message, and which subscriptions of the group it is for.
+/// A message and its recipients in one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publish {
-    /// Its expiry counts from the entry's time.
+    /// The message's expiry interval starts at the time of the log entry.
     pub message: Arc<Message>,
-    /// The connection that sent it. What comes behind a message of a later connection of the client is stale.
+    /// The publisher's client id and epoch. The publish is stale if the group has already seen a later connection of
+    /// that client.
     pub publisher: Option<(ClientId, Epoch)>,
-    /// Identifies a QoS 2 message that an import may bring, too; 0 for none.
+    /// Deduplicates a QoS 2 message that an import may also contain; 0 if not needed.
     pub id: u64,
-    /// In this group.
     pub to: Recipients,
 }
 
-/// Subscriptions of one group.
+/// Selects the subscriptions of one group that receive a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recipients {
-    /// All that match and are not shared.
+    /// Whether all matching non-shared subscriptions receive the message.
     pub plain: bool,
-    /// One member of each of these shared subscriptions: one with room, and a connected one first.
+    /// One member of each of these shared subscriptions receives the message. The member must have capacity, and
+    /// connected members are preferred.
     pub shared: Vec<Arc<str>>,
-    /// Which member.
     pub choice: Choice,
 }
 
 /// How a member of a shared subscription is chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Choice {
-    /// One after the other.
     #[default]
     InTurn,
-    /// The same number gives the same member while that one stays.
+    /// The same hash selects the same member as long as that member remains subscribed.
     ByHash(u64),
-    /// For the messages of a [`Transfer`]. They are never dropped: those without a member are parked. Since format 7.
+    /// Used for the messages of a [`Transfer`]. They are never dropped: if no member can accept them, they are parked.
+    /// Since format 7.
     Transferred,
     /// No member in the cluster had capacity. One is chosen anyway, and the queue policy applies to it. Since format 7.
     Overflow,
 }
 
-/// A message as one session is to get it.
+/// A message with the delivery options for one specific session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Direct {
-    /// Its expiry counts from the entry's time.
+    /// The message's expiry interval starts at the time of the log entry.
     pub message: Arc<Message>,
     /// 1 or 2.
     pub qos: QoS,
-    /// The RETAIN flag.
     pub retain: bool,
-    /// Of the subscriptions that matched.
+    /// The ids of the matching subscriptions.
     pub subscription_ids: Vec<NonZeroU32>,
-    /// The shared subscription that it came by.
+    /// The shared subscription that matched, if any.
     pub shared: Option<Arc<str>>,
-    /// As in [`Publish`].
+    /// See [`Publish::id`].
     pub id: u64,
 }
 
-/// Messages that a session had before its inbox. No limit drops them.
+/// Messages that a session had before its inbox was created. Queue limits do not apply to them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Import {
-    /// In ascending order of their numbers, over all parts. `None`: only PUBREL is owed.
+    /// In ascending number order across all parts of the import. `None` means that only PUBREL is pending.
     pub messages: Vec<(u64, Option<Direct>)>,
     /// Messages with a lower number were sent.
     pub sent: u64,
-    /// Identifiers of the client's own QoS 2 messages that await PUBREL.
+    /// Packet ids of the client's own QoS 2 messages that await PUBREL.
     pub accepted: Vec<NonZeroU16>,
-    /// What was set aside follows, without the messages that came both ways. The outcome is that of an attach.
+    /// If true, the messages buffered during the import are appended next, without duplicates, and the outcome is that
+    /// of an attach.
     pub is_last: bool,
 }
 
-/// What keeps a group in order.
+/// A background operation on an inbox group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Housekeeping {
-    /// These incarnations are over: their connections are detached, and their batches refused.
+    /// Marks incarnations as dead: detaches their connections and rejects their later batches.
     Fence {
-        /// The node.
         node: NodeId,
         /// This incarnation and all earlier ones.
         up_to: Incarnation,
     },
-    /// Removes sessions and messages whose time is over, so many inboxes at most.
+    /// Removes expired sessions and messages from at most this many inboxes.
     Expire(u32),
-    /// The limits from now on.
     Limit(InboxLimits),
-    /// Messages of another log.
+    /// Copies messages from another log.
     Take(Box<Take>),
-    /// Another group has taken what waited for it below this number.
+    /// Removes the relayed messages below this number, because the given group has ingested them.
     Relayed(InboxGroup, u64),
-    /// Members of this shared subscription that are away give up their messages, which become orphans. What may have been
-    /// sent at QoS 2 stays. Only earlier releases propose it; [`Self::Transfer`] replaces it.
+    /// Turns the messages of this shared subscription's offline members into orphans, except QoS 2 messages that may
+    /// have been sent. Only earlier releases propose this step; [`Self::Transfer`] replaces it.
     Reassign(Arc<str>),
-    /// The orphans below this number have found a member, or are given up.
+    /// Removes the orphans below this number, because they were reassigned or abandoned.
     Adopted(u64),
-    /// Ends the client's session, unless it was attached under a later epoch.
+    /// Ends the client's session, unless it was attached at a later epoch.
     Delete(ClientId, Epoch),
-    /// Takes a subscription from a session that is away. Stale when it is connected, or was last under another epoch.
+    /// Removes a subscription from an offline session. Stale if the client is connected or its last epoch differs.
     Revoke(ClientId, Epoch, String),
-    /// A part of a backup.
+    /// Restores a part of a backup.
     Restore(Box<Restore>),
-    /// Sets the queue policy. The first one also switches the group to the rules of format 7. Since that format, as the rest.
+    /// Sets the queue policy. The first such step also switches the group to the rules of format 7. This variant and
+    /// the following ones exist since format 7.
     Policy(QueuePolicy),
-    /// Moves waiting messages of a shared subscription towards other members.
+    /// Moves queued messages of a shared subscription to other members.
     Transfer(Box<Transfer>),
     /// Removes the parked messages of a shared subscription below this number.
     Unpark(Arc<str>, u64),
@@ -263,119 +259,109 @@ pub enum Housekeeping {
     DropsReported(Vec<ClientId>),
 }
 
-/// Moves messages of a shared subscription into the relay to a group, which delivers them exactly once. Does nothing while an
-/// earlier transfer to that group is in flight.
+/// Moves messages of a shared subscription into the relay queue for a group, which ingests them exactly once. Does
+/// nothing while an earlier transfer to that group is in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
-    /// The whole filter.
+    /// The full filter of the shared subscription.
     pub filter: Arc<str>,
-    /// May be this group.
+    /// The target group, which may be this group.
     pub to: InboxGroup,
-    /// What the members of that group can take.
+    /// The free capacity of the members in the target group.
     pub capacity: Capacity,
     /// After the parked messages, also move those of offline members, except QoS 2 messages that may have been sent.
     pub from_offline: bool,
 }
 
-/// Free space in queues. The last message may exceed the bytes.
+/// Free space in queues. The last message that fits may exceed the remaining bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capacity {
-    /// Messages.
     pub messages: u64,
-    /// Their bytes.
     pub bytes: u64,
 }
 
-/// Sessions and messages of a backup. No limit drops them.
+/// Sessions and messages from a backup. Queue limits do not apply to them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// Counts the parts, from 0. A repeated part changes nothing, and one behind a gap is stale.
+    /// The part number, starting at 0. A repeated part has no effect, and a part after a gap is stale.
     pub number: u64,
-    /// They are away, and nothing was sent to them.
+    /// The sessions are restored as offline, with no message marked as sent.
     pub sessions: Vec<RestoredSession>,
-    /// For sessions of this part or an earlier one. Their expiry counts from the entry's time.
+    /// Messages for sessions in this part or an earlier one. Their expiry interval starts at the time of the log entry.
     pub messages: Vec<(Arc<Message>, Vec<RestoredDelivery>)>,
 }
 
-/// A session of a backup. It counts as one that began without an inbox.
+/// A session from a backup. It is treated as a session that started without an inbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredSession {
-    /// The client.
     pub client_id: ClientId,
-    /// Whose it is.
     pub username: Arc<str>,
-    /// As in [`Attach`].
+    /// See [`Attach::identity`].
     pub identity: Vec<u8>,
-    /// Of its last connection.
+    /// Epoch of the session's last connection.
     pub epoch: Epoch,
-    /// The node of that connection.
+    /// Node of the session's last connection.
     pub node: NodeId,
-    /// Seconds that it outlives a connection.
+    /// The session expiry interval.
     pub expiry_s: u32,
-    /// How long it is still kept.
     pub expires_in_ms: u64,
-    /// Its subscriptions.
     pub subscriptions: Vec<Subscription>,
 }
 
-/// How one session is to get a message of a backup.
+/// The options with which one session receives a restored message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredDelivery {
-    /// The client.
     pub client_id: ClientId,
     /// 1 or 2.
     pub qos: QoS,
-    /// The RETAIN flag.
     pub retain: bool,
-    /// Of the subscriptions that matched.
+    /// The ids of the matching subscriptions.
     pub subscription_ids: Vec<NonZeroU32>,
-    /// The shared subscription that it came by.
+    /// The shared subscription that matched, if any.
     pub shared: Option<Arc<str>>,
 }
 
-/// Messages from another log. It counts only where the bookmark stands at its beginning, and moves it to its end.
+/// Messages copied from a range of another log. The step is applied only if the stored offset equals the start of the
+/// range, and it advances the offset to the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Take {
-    /// Which part of which log.
     pub source: Source,
-    /// Never stale. What no member of a shared subscription takes becomes an orphan.
+    /// These publishes are never stale. A message that no member of a shared subscription accepts becomes an orphan.
     pub messages: Vec<Publish>,
-    /// Claims that began a new session: a session of the client that was last attached before ends.
+    /// Claims that started a new session. The client's existing session ends if it was last attached at an earlier
+    /// epoch.
     pub begun: Vec<(ClientId, Epoch)>,
-    /// Connections whose wills are among the messages. What they publish afterwards is stale.
+    /// Connections whose wills are among the messages. Their later publishes are stale.
     pub over: Vec<(ClientId, Epoch)>,
 }
 
-/// A part of another log.
+/// A range of another log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Source {
-    /// The QoS 2 messages that another group holds for this one.
+    /// The messages that another inbox group has queued for this group.
     Group {
-        /// That group.
         group: InboxGroup,
-        /// The number of the first; the bookmark begins at 0.
+        /// The first message number. The stored offset starts at 0.
         from: u64,
-        /// The number behind the last.
+        /// The exclusive end of the range.
         until: u64,
     },
-    /// Wills and events of a partition.
+    /// Wills and events from a partition's feed.
     Feed {
-        /// That partition.
         partition: PartitionId,
-        /// The bookmark; `None` before the first take.
+        /// The expected stored offset; `None` for the first ingest.
         after: Option<FeedPosition>,
         /// The last position that was read.
         through: FeedPosition,
     },
 }
 
-/// What a group keeps at most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InboxLimits {
-    /// Messages of one inbox. A connected client has [`crate::UNREPORTED_MAX`] more.
+    /// Maximum number of messages per inbox. A connected client may have [`crate::UNREPORTED_MAX`] more.
     pub messages: u32,
-    /// Bytes of one inbox.
+    /// Maximum bytes per inbox.
     pub bytes: u64,
-    /// Bytes of the whole group.
+    /// Maximum bytes for the whole group.
     pub group_bytes: u64,
 }

@@ -1,4 +1,4 @@
-//! What a command carries: its messages in the order of their ordinals, and its bytes.
+//! Enumerates the messages in a command and estimates the command's size.
 
 use std::sync::Arc;
 
@@ -9,15 +9,16 @@ use crate::command::{
 };
 use crate::query::Place;
 
-/// Counted against the limits for a message beside its topic, payload and properties, as in a session's own queue.
+/// Per-message overhead that counts against the limits, in addition to topic, payload and properties. In-memory session
+/// queues use the same value.
 const OVERHEAD_BYTES: usize = 64;
-/// An encoded number or length takes no more.
+/// Upper bound on the encoded size of a number or a length.
 const NUMBER_BYTES: usize = 10;
-/// The numbers, lengths and flags of one struct take no more.
+/// Upper bound on the encoded size of one struct's numbers, lengths and flags.
 const FIXED_BYTES: usize = 48;
 
 impl Command {
-    /// Its messages. The ordinal of a [`Place`] counts in this order.
+    /// Returns the command's messages. The ordinal of a [`Place`] is an index into this list.
     #[must_use]
     pub fn messages(&self) -> Vec<&Arc<Message>> {
         let mut messages = Vec::new();
@@ -27,14 +28,14 @@ impl Command {
 }
 
 impl Place {
-    /// This place and those behind it in its entry.
+    /// Iterates over this position and the following positions in the same entry.
     pub(crate) fn onwards(self) -> impl Iterator<Item = Place> {
         (self.ordinal..).map(move |ordinal| Place { ordinal, ..self })
     }
 }
 
 impl Step {
-    /// Whether programs before format 7 cannot read it.
+    /// Returns true if releases before format 7 cannot decode the step.
     #[must_use]
     pub fn needs_format_7(&self) -> bool {
         let is_new = |publish: &Publish| matches!(publish.to.choice, Choice::Transferred | Choice::Overflow);
@@ -81,7 +82,7 @@ impl Operation {
         }
     }
 
-    /// About the bytes that it takes in an entry, and never fewer.
+    /// Returns an upper bound on the operation's encoded size.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let mut bytes = FIXED_BYTES;
@@ -112,7 +113,7 @@ impl Operation {
     }
 }
 
-/// What a message counts against the limits; never 0.
+/// Returns the size that a message counts against the limits; never 0.
 #[must_use]
 pub fn counted_bytes(message: &Message) -> u32 {
     u32::try_from(content_bytes(message) + OVERHEAD_BYTES).unwrap_or(u32::MAX)

@@ -1,10 +1,11 @@
-//! The replicated rules of one inbox group: persistent sessions, their subscriptions, and which messages wait for them.
+//! The replicated state machine of one inbox group: persistent sessions, their subscriptions and their queued messages.
 //!
-//! 1. An inbox is a numbered list of messages in the group's log. Its reader says how far it has come.
-//! 2. What a node says for a client names the connection. It counts only until the group hears of a later one.
-//! 3. What goes from one log into another is taken: one entry holds the messages and moves the bookmark.
+//! 1. An inbox is a numbered list of messages in the group's log. Its reader reports its progress.
+//! 2. Each operation for a client identifies the connection, and is valid only until the group learns of a later one.
+//! 3. Messages are copied between logs exactly once: a single entry contains the messages and advances the offset.
 //!
-//! What does not belong here: payloads (the state has their places in the log), Raft, clocks, MQTT packets.
+//! The state stores the log positions of messages, not their payloads. It does not depend on Raft, clocks or MQTT
+//! packets.
 //!
 //! Start reading at `command.rs`, then `state.rs`.
 #![forbid(unsafe_code)]

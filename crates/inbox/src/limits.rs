@@ -1,7 +1,7 @@
-//! Whether a message fits, and how hard an inbox is pressed.
+//! Checks whether a message fits in an inbox, and computes the backpressure on publishers.
 //!
-//! The lower half of a group's bytes goes to whoever comes first. The upper half is shared evenly, so that inboxes which
-//! nobody reads cannot crowd out the others.
+//! The lower half of a group's byte limit is first come, first served. The upper half is divided evenly among the
+//! inboxes, so that unread inboxes cannot starve the others.
 
 use rollcall_types::{ClusterTime, QoS};
 
@@ -13,31 +13,31 @@ use crate::parts::inbox::{Inbox, Slot};
 use crate::query::{Fill, FillQuery, FillTarget};
 use crate::state::InboxState;
 
-/// Counted for each inbox that a message is in.
+/// Overhead that a message counts for each inbox that contains it.
 const DELIVERY_BYTES: u64 = 32;
 const INBOX_BYTES: u64 = 1024;
-/// No publisher waits for a reader that has had messages and made no progress for so long.
+/// A reader that has queued messages and makes no progress for this long stops applying backpressure.
 const STALLED_AFTER_MS: u64 = 1000;
-/// A connected member takes over the backlog of others only up to this queue length, so that several can share it.
+/// A connected member accepts transferred messages only up to this queue length, so that several members can share a
+/// backlog.
 const TAKEN_OVER_MAX: u64 = 2048;
-/// With this many free slots, a replica that lags a little cannot miss that a queue is full.
+/// A queue with this many free slots is reported as far from full. The margin covers the lag of the queried replica.
 const HEADROOM_MESSAGES: u64 = 256;
 
 impl Default for InboxLimits {
-    /// Of one group among six.
+    /// The default limits assume six inbox groups.
     fn default() -> Self {
         InboxLimits { messages: 1000, bytes: 64 << 20, group_bytes: (4 << 30) / 6 }
     }
 }
 
 impl InboxState {
-    /// The limits in force.
     #[must_use]
     pub fn limits(&self) -> InboxLimits {
         self.stored.limits
     }
 
-    /// As [`crate::Queued::pressure`], over all that subscribe to the topic.
+    /// Returns the highest backpressure among the topic's subscribers, in the unit of [`crate::Queued::pressure`].
     #[must_use]
     pub fn pressure(&self, topic: &str, now: ClusterTime) -> u32 {
         let mut highest = 0;
@@ -86,14 +86,15 @@ impl InboxState {
         }
     }
 
-    /// Counts an existing backlog as the lower half, so that short queues still get their share of the upper half.
+    /// Raises the group's byte limit so that an existing backlog counts as its lower half. Short queues then still get
+    /// their share of the upper half.
     pub(crate) fn allow_excess_if_over_limit(&mut self) {
         if self.stored.policy.is_some() && self.group_bytes() > self.stored.limits.group_bytes {
             self.stored.excess_bytes = self.bytes_beyond_lower_half();
         }
     }
 
-    /// The excess goes as its backlog drains.
+    /// Reduces the excess allowance as the backlog drains.
     pub(crate) fn shrink_excess(&mut self) {
         self.stored.excess_bytes = self.stored.excess_bytes.min(self.bytes_beyond_lower_half());
     }
@@ -102,8 +103,8 @@ impl InboxState {
         self.group_bytes().saturating_sub(self.stored.limits.group_bytes / 2)
     }
 
-    /// What an inbox can take of transferred messages. Their bytes count in some group already, so only a member that cannot
-    /// drain them is held to its group's limit.
+    /// Returns an inbox's capacity for transferred messages. Their bytes already count in some group, so the group's
+    /// limit applies only to an offline member, which cannot drain them.
     pub(crate) fn capacity(&self, inbox: &Inbox) -> Capacity {
         let (limits, (messages, bytes)) = (self.stored.limits, inbox.filled());
         let (unreported, bytes_max) = match inbox.connection {
@@ -116,7 +117,7 @@ impl InboxState {
         }
     }
 
-    /// The part of it that a connected member can take without backpressure on its publishers.
+    /// Returns the capacity that a connected member can use without causing backpressure on its publishers.
     pub(crate) fn spare_capacity(&self, inbox: &Inbox) -> Capacity {
         if inbox.connection.is_none() {
             return Capacity::default();
@@ -165,7 +166,8 @@ impl InboxState {
     pub(crate) fn has_room(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
         let (limits, (messages, bytes)) = (self.stored.limits, inbox.filled());
         let cost = u64::from(delivery.bytes) + DELIVERY_BYTES;
-        // A connected client may pass its share by one message, so that one who keeps up gets large ones, too.
+        // A connected client may exceed its share by one message, so that a client that keeps up also receives large
+        // messages.
         let (unreported, ahead) = if inbox.connection.is_some() { (UNREPORTED_MAX, 0) } else { (0, cost) };
         let within_share = || bytes + DELIVERY_BYTES * messages + ahead <= self.even_share();
         messages < u64::from(limits.messages) + unreported
@@ -173,7 +175,8 @@ impl InboxState {
             && (cost <= self.left_of_lower_half() || within_share() && self.group_has_room(delivery))
     }
 
-    /// Copies of retained messages can wait, so they leave room for live ones, even if the client goes away.
+    /// Checks whether a retained message may be copied now. Such copies can wait, so they leave capacity for live
+    /// messages, even if the client disconnects.
     pub(crate) fn has_room_for_copy(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
         let (limits, (messages, bytes)) = (self.stored.limits, inbox.filled());
         let bytes = bytes + u64::from(delivery.bytes);
@@ -195,14 +198,14 @@ impl InboxState {
             .max(self.pressure_of_group(bytes + DELIVERY_BYTES * messages))
     }
 
-    /// Of an inbox that counts so many bytes, against what the group lets it grow to.
+    /// Returns the backpressure that the group's byte limit causes for an inbox of `weight` bytes.
     fn pressure_of_group(&self, weight: u64) -> u32 {
         let left = self.left_of_lower_half();
         if weight <= left { 0 } else { beyond_half(weight, self.even_share().max(weight + left)) }
     }
 }
 
-/// How far `filled` is beyond half of `limit`, in thousandths of the other half.
+/// Returns how far `filled` exceeds half of `limit`, in thousandths of the upper half.
 fn beyond_half(filled: u64, limit: u64) -> u32 {
     let half = limit / 2;
     if filled <= half {

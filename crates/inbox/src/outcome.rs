@@ -1,4 +1,4 @@
-//! What the proposer of a step hears.
+//! The results that the state machine returns to the proposer of a step.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -8,93 +8,88 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, Subscription};
 
-/// A connection may have sent this many messages that its inbox still holds. Before format 7 the bound was on the distance of
-/// their numbers from the first, so one unacknowledged message stopped the connection.
+/// Maximum number of messages that a connection may have sent while they are still in its inbox. Before format 7, the
+/// limit applied to the distance from the first message number, so one unacknowledged message stalled the connection.
 pub const UNREPORTED_MAX: u64 = 4096;
 
-/// The outcome of a step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StepOutcome {
-    /// One for each operation.
+    /// One outcome per operation.
     Batch(Vec<Outcome>),
-    /// The batch's incarnation is over, or its number is neither the last nor the next.
+    /// The batch's incarnation is fenced, or its number is neither the last applied one nor the next one.
     Refused,
-    /// Of housekeeping.
     Housekeeping(Outcome),
 }
 
-/// The outcome of an operation, or of housekeeping.
+/// The outcome of an operation or a maintenance step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It is applied.
     Done,
     /// Nothing changed: a later connection is known, or there is no such session or subscription.
     Stale,
-    /// The group has no room for another inbox.
+    /// The group has no capacity for another inbox.
     Full,
-    /// Of an attach, and of the last import.
+    /// The outcome of an attach, or of the last part of an import.
     Attached(Box<Attached>),
-    /// A node that has followed the routes up to this entry knows these subscriptions.
+    /// A node knows the new subscriptions once it has applied the group's routes up to this entry.
     Subscribed(LogIndex),
-    /// Progress is applied, but for the lines of these former attachments.
+    /// The progress reports were applied, except those of the listed outdated attachments.
     Reported(Vec<Attachment>),
-    /// Of a publish, an accept, or a send.
+    /// The outcome of a publish, an accept or a send.
     Queued(Queued),
-    /// So many of the retained messages, from the first on, are copied or passed over.
+    /// The number of retained messages, counted from the first, that were copied or skipped.
     Copied(u32),
-    /// The sessions that a detach, a fence, an expiry or a deletion has ended; may be none.
+    /// The sessions that a detach, a fence, an expiry or a deletion ended; may be empty.
     Ended(Vec<EndedSession>),
-    /// Where the bookmark of another group stands now, whether or not the take counted.
+    /// The current ingest offset for the source group, whether or not the ingest was applied.
     TakenUntil(u64),
-    /// The same of a feed, with the sessions that ended.
+    /// The current ingest offset for the source feed, and the sessions that the ingest ended.
     TakenThrough(Option<FeedPosition>, Vec<EndedSession>),
     /// Replaces [`Self::Reported`] in a group with the rules of format 7. It tells the node that [`UNREPORTED_MAX`] is a count.
     ReportedByCount(Vec<Attachment>),
 }
 
-/// An inbox as its new connection finds it.
+/// The state of an inbox when a new connection attaches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attached {
-    /// What the connection names from now on.
+    /// The id that the connection uses in its later operations.
     pub attachment: Attachment,
-    /// The entry. Reads need a replica that has applied it.
+    /// The index of the attach entry. Reads must use a replica that has applied it.
     pub index: LogIndex,
-    /// The session was there.
+    /// True if an existing session was resumed.
     pub resumed: bool,
-    /// Its subscriptions.
     pub subscriptions: Vec<Subscription>,
-    /// All messages with a lower number are finished. A new inbox begins at 0.
+    /// All messages with a lower number are finished. A new inbox starts at 0.
     pub first: u64,
     /// Messages with a lower number may have been sent.
     pub sent: u64,
-    /// The number of the next message that comes.
+    /// The number that the next appended message will get.
     pub next: u64,
-    /// Identifiers of the client's own QoS 2 messages that await PUBREL.
+    /// Packet ids of the client's own QoS 2 messages that await PUBREL.
     pub accepted: Vec<NonZeroU16>,
-    /// The other session that the client had.
+    /// The client's previous session, if this attach ended it.
     pub ended: Option<EndedSession>,
 }
 
-/// What became of a message in one group.
+/// The result of queueing a message in one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queued {
-    /// Inboxes that have it.
+    /// Number of inboxes that received the message.
     pub inboxes: u32,
-    /// Shared subscriptions of a publish that no member took it for. Those of an accept become orphans.
+    /// The shared subscriptions in which no member accepted the message. Empty for an accept, where such messages
+    /// become orphans.
     pub unserved: Vec<Arc<str>>,
-    /// Of the fullest inbox whose client is connected and takes messages: thousandths of the upper half of its limits.
+    /// The backpressure from the fullest inbox whose client is connected and making progress: 0 up to half of the
+    /// inbox's limit, and 1000 at the limit.
     pub pressure: u32,
 }
 
-/// A session that is over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndedSession {
-    /// The client.
     pub client_id: ClientId,
-    /// Whose it was.
     pub username: Arc<str>,
-    /// Of its last connection.
+    /// Epoch of the session's last connection.
     pub epoch: Epoch,
-    /// How many it had.
+    /// Number of subscriptions that the session had.
     pub subscriptions: u32,
 }

@@ -1,4 +1,4 @@
-//! What is asked of a group's state, and the answers.
+//! The request and response types for reading the state of an inbox group.
 
 use std::num::NonZeroU32;
 use std::ops::Range;
@@ -9,287 +9,265 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, Capacity, Recipients, Subscription};
 
-/// Where a message stands in the group's log.
+/// The position of a message in the group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Place {
-    /// The entry.
     pub index: LogIndex,
-    /// Among [`crate::Command::messages`].
+    /// The message's index in [`crate::Command::messages`].
     pub ordinal: u32,
 }
 
-/// Whose inbox is read.
+/// Selects the queue to read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reader {
-    /// A connection's.
+    /// The inbox that a connection is attached to.
     Connection(Attachment),
-    /// A client's, connected or not.
+    /// A client's inbox, whether the client is connected or not.
     Client(ClientId),
-    /// What waits here for another group.
+    /// The relay queue of messages for another group.
     Group(InboxGroup),
     /// Messages of shared subscriptions that need another member.
     Orphans,
-    /// Since format 7, the same for one shared subscription.
+    /// The parked messages of one shared subscription. Since format 7.
     Parked(Arc<str>),
 }
 
-/// The one question of all readers: what is in this inbox from a number on?
+/// A request to read a queue from a given message number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ask {
-    /// Which inbox.
     pub reader: Reader,
-    /// The first number.
+    /// The first message number to read.
     pub from: u64,
-    /// Most messages.
     pub messages: u32,
-    /// Most bytes; the first message may have more.
+    /// The first message is returned even if it exceeds this limit.
     pub bytes: u32,
 }
 
-/// A part of an inbox. `M` is a message, or its place.
+/// A page of an inbox. `M` is either a message or its log position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page<M> {
-    /// In ascending order. A number that is missing is finished.
+    /// In ascending number order. A gap in the numbers means that those messages are finished.
     pub items: Vec<Item<M>>,
-    /// Where to read on.
+    /// The message number at which the next read starts.
     pub next: u64,
-    /// More is there.
     pub more: bool,
-    /// Events that found no room since the connection attached.
+    /// Number of events dropped from the full inbox since the connection attached.
     pub missed_events: u32,
 }
 
 /// One message of an inbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item<M> {
-    /// Its number in the inbox.
+    /// The message's number in the inbox.
     pub number: u64,
-    /// `None`: only PUBREL is owed.
+    /// `None` if only PUBREL is pending.
     pub message: Option<M>,
-    /// Of the delivery.
+    /// The QoS of this delivery, which may be lower than that of the publish.
     pub qos: QoS,
-    /// Of the delivery.
+    /// The RETAIN flag of this delivery.
     pub retain: bool,
-    /// Of the subscriptions that matched.
+    /// The ids of the matching subscriptions.
     pub subscription_ids: Vec<NonZeroU32>,
-    /// The shared subscription that it came by.
+    /// The shared subscription that matched, if any.
     pub shared: Option<Arc<str>>,
-    /// What is left of its expiry; 0 when it has expired.
+    /// The remaining expiry interval; 0 if the message has expired.
     pub expires_in_ms: Option<u64>,
-    /// For another group: its recipients there, and the id of the publish.
+    /// For a message relayed to another group: its recipients in that group and its publish id.
     pub relay: Option<Box<(Recipients, u64)>>,
 }
 
-/// Connections of one node whose inboxes got messages, or that have lost their inboxes.
+/// The connections of one node whose inboxes received messages, or that were detached.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changed {
-    /// Up to this entry.
+    /// The last entry that this result covers.
     pub through: LogIndex,
-    /// `None`: it is not known any more which.
+    /// `None` if the changes are no longer retained, so the caller must check all its connections.
     pub attachments: Option<Vec<Attachment>>,
 }
 
-/// A filter of subscriptions with QoS 1 or 2.
+/// A filter that has QoS 1 or 2 subscriptions in the group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// The whole filter.
+    /// The full filter, including any `$share/…` prefix.
     pub filter: String,
-    /// 0: nobody has it any more. 1 for a plain one; of a shared one the connected members, or else all.
+    /// 0 if the route was removed, and 1 for a non-shared filter. For a shared filter, the number of connected members,
+    /// or of all members if none is connected.
     pub count: u32,
-    /// No member of a shared one is connected.
+    /// True for a shared filter that has no connected member.
     pub away: bool,
 }
 
-/// Routes that changed, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteChanges {
-    /// Up to this entry.
+    /// The last entry that this result covers.
     pub through: LogIndex,
-    /// Each as it then was.
+    /// The routes in log order, each with its value at the time of the change.
     pub routes: Vec<Route>,
 }
 
-/// A question of operators. Pages are bounded in bytes, too; only an empty one is the last.
+/// A read-only query of a group's state. Pages are also limited in bytes, so only an empty page marks the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
-    /// One session.
     Session(ClientId),
-    /// So many sessions behind this client id, in order.
+    /// Lists up to the given number of sessions after this client id, in id order.
     Sessions(Option<ClientId>, u32),
-    /// The filters of all subscriptions, in order.
+    /// Lists the filters of all subscriptions in sorted order.
     Filters {
-        /// They begin with this.
         prefix: String,
-        /// Behind this one.
+        /// The page starts after this filter.
         after: String,
-        /// So many.
         most: u32,
-        /// So many members of each shared one are named.
+        /// Maximum number of members to list per shared subscription.
         members: u32,
     },
-    /// How far a partition's feed is taken.
+    /// Returns how far a partition's feed has been ingested.
     Bookmark(PartitionId),
-    /// How hard the subscribers of a topic are pressed.
+    /// Returns the highest backpressure among the subscribers of a topic.
     Pressure(String),
-    /// How full the queues are that a message would enter. Since format 7, as the rest.
+    /// Returns the fill level of the queues that a message would enter. This variant and the following ones exist since
+    /// format 7.
     Fill(Box<FillQuery>),
-    /// What the members of a shared subscription can take of a [`crate::Transfer`].
+    /// Returns the capacity of a shared subscription's members for a [`crate::Transfer`].
     MemberCapacity(Arc<str>),
-    /// The message numbers of these queues.
+    /// Returns the range of message numbers in each of these queues.
     Numbers(Vec<Reader>),
-    /// How many messages each of these sessions has lost to a full queue.
+    /// Returns how many messages each of these sessions has dropped because its queue was full.
     Dropped(Vec<ClientId>),
 }
 
-/// A message that is about to be published, without its payload.
+/// Describes a message that is about to be published, without its payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FillQuery {
-    /// Whose queues count.
     pub target: FillTarget,
-    /// As [`crate::counted_bytes`] returns it.
+    /// The message size from [`crate::counted_bytes`].
     pub bytes: u32,
 }
 
-/// The queues of a [`FillQuery`].
+/// Selects the queues that a [`FillQuery`] checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FillTarget {
-    /// The fullest of all sessions that subscribe to this topic without sharing.
+    /// The fullest session with a matching non-shared subscription.
     Topic(String),
-    /// The emptiest of the members of this shared subscription.
+    /// The emptiest member of this shared subscription.
     Shared(Arc<str>),
-    /// One session.
     Client(ClientId),
 }
 
-/// How full a queue is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Fill {
-    /// It is far from all limits.
+    /// The queue is far from all limits.
     Low,
-    /// It is near a limit, and the message fits.
+    /// The queue is near a limit, but the message fits.
     High,
     /// The message does not fit.
     Full,
 }
 
-/// What the members of a shared subscription in one group can take.
+/// The free capacity of a shared subscription's members in one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberCapacity {
-    /// The connected ones, without slowing their publishers down.
+    /// The capacity that connected members can use without causing backpressure.
     pub connected: Capacity,
-    /// All of them, up to their limits.
+    /// The capacity of all members, up to their limits.
     pub all: Capacity,
 }
 
-/// Messages of a shared subscription that wait for another member.
+/// Messages of a shared subscription that are waiting for another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedBacklog {
-    /// The whole filter.
+    /// The full filter of the shared subscription.
     pub filter: Arc<str>,
-    /// Some are in no inbox. The others are in the inboxes of offline members.
+    /// True if some messages are parked. All others are in the inboxes of offline members.
     pub has_parked: bool,
 }
 
-/// A session whose queue has begun to drop messages.
+/// A session whose full queue has started to drop messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overflow {
-    /// The client.
     pub client_id: ClientId,
-    /// Its user.
     pub username: Arc<str>,
-    /// Of its last connection.
+    /// Epoch of the session's last connection.
     pub epoch: Epoch,
-    /// Messages that the session has lost so far.
+    /// Total number of messages dropped from this session.
     pub dropped: u64,
 }
 
-/// The answer to a [`Query`].
+/// The response to a [`Query`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// To both questions about sessions.
+    /// The response to both [`Query::Session`] and [`Query::Sessions`].
     Sessions(Vec<SessionView>),
-    /// Filters.
     Filters(Vec<FilterUse>),
-    /// `None` before the first take.
+    /// `None` before the first ingest.
     Bookmark(Option<FeedPosition>),
-    /// As in [`crate::Queued`].
+    /// See [`crate::Queued::pressure`].
     Pressure(u32),
-    /// To the query of the same name, as the next.
     Fill(Fill),
-    /// Of one shared subscription.
     MemberCapacity(MemberCapacity),
-    /// For each queue, from its first unfinished message to the next that comes. Empty if there is no such queue.
+    /// For each queue, the range from its first unfinished message number to its next number. Empty if the queue does
+    /// not exist.
     Numbers(Vec<Range<u64>>),
-    /// For each session; 0 if there is none.
+    /// One count per requested session; 0 if the session does not exist.
     Dropped(Vec<u64>),
 }
 
-/// A session as operators see it.
+/// The details of a session that are shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionView {
-    /// The client.
     pub client_id: ClientId,
-    /// Whose it is.
     pub username: Arc<str>,
-    /// As in [`crate::Attach`].
+    /// See [`crate::Attach::identity`].
     pub identity: Vec<u8>,
-    /// The epoch with which it began.
+    /// The epoch at which the session started.
     pub session: Epoch,
-    /// Of its last connection.
+    /// Epoch of the session's last connection.
     pub epoch: Epoch,
-    /// The node of that connection.
+    /// Node of the session's last connection.
     pub node: NodeId,
-    /// How long it is still kept; `None` while the client is connected.
+    /// `None` while the client is connected.
     pub expires_in_ms: Option<u64>,
-    /// Seconds that it outlives a connection.
+    /// The session expiry interval.
     pub expiry_s: u32,
-    /// Its subscriptions.
     pub subscriptions: Vec<Subscription>,
-    /// Messages that are not finished.
+    /// Number of unfinished messages.
     pub messages: u32,
-    /// Their bytes.
+    /// Total size of the unfinished messages.
     pub bytes: u64,
 }
 
-/// Who has one filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilterUse {
-    /// The whole filter.
+    /// The full filter, including any `$share/…` prefix.
     pub filter: String,
-    /// Sessions that are away, by the node of their last connection.
+    /// The number of offline sessions per node of their last connection.
     pub away: Vec<(NodeId, u32)>,
-    /// Members of a shared one, connected or not.
+    /// The members of a shared subscription, whether connected or not.
     pub members: Vec<Member>,
 }
 
 /// A member of a shared subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The client.
     pub client_id: ClientId,
-    /// The node of its last connection.
+    /// Node of the member's last connection.
     pub node: NodeId,
-    /// It is connected.
     pub connected: bool,
-    /// Its unfinished messages of this subscription.
+    /// Number of unfinished messages that the member received through this subscription.
     pub lag: u32,
 }
 
-/// What a group holds, and what it has dropped since its founding.
+/// A group's current size, and its drop counters since it was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
-    /// Inboxes of sessions.
     pub sessions: u64,
-    /// Those without a connection.
     pub sessions_away: u64,
-    /// Their subscriptions.
     pub subscriptions_away: u64,
-    /// Messages in all inboxes, once for each.
+    /// Number of queued messages, counted once per inbox.
     pub messages: u64,
-    /// What counts against [`crate::InboxLimits::group_bytes`].
+    /// The bytes that count against [`crate::InboxLimits::group_bytes`].
     pub bytes: u64,
-    /// Messages that found an inbox full.
+    /// Messages dropped because an inbox was full.
     pub dropped_full: u64,
-    /// Messages that expired while their client was away.
+    /// Messages that expired while their client was offline.
     pub dropped_expired: u64,
 }

@@ -1,4 +1,4 @@
-//! What readers ask: what is in an inbox, which inboxes have changed, and which messages the log must keep.
+//! Reads the contents of inboxes, the list of changed inboxes, and the messages that the log must retain.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use crate::query::{Ask, Changed, Item, Page, Place, Reader};
 use crate::state::InboxState;
 
 impl InboxState {
-    /// `None` when there is no such reader any more.
+    /// Reads a page of a queue. Returns `None` if the queue no longer exists.
     #[must_use]
     pub fn read(&self, ask: &Ask, now: ClusterTime) -> Option<Page<Place>> {
         let now = now.max(self.stored.time);
@@ -38,7 +38,7 @@ impl InboxState {
         })
     }
 
-    /// From the first unfinished message of a queue to the next that comes.
+    /// Returns the range from a queue's first unfinished message number to its next number.
     pub(crate) fn numbers(&self, reader: &Reader) -> Option<Range<u64>> {
         let of_session = |inbox: &Inbox| inbox.queue.first()..inbox.queue.next();
         let of_backlog = |backlog: &Backlog<()>| backlog.first()..backlog.next();
@@ -53,7 +53,7 @@ impl InboxState {
         }
     }
 
-    /// What changed for a node's connections behind an entry.
+    /// Returns the node's connections whose inboxes changed after an entry.
     #[must_use]
     pub fn changed(&self, node: NodeId, after: LogIndex) -> Changed {
         let attachments = match self.woken.get(&node) {
@@ -69,7 +69,8 @@ impl InboxState {
         Changed { through: after.max(self.stored.index), attachments }
     }
 
-    /// Whether the messages of the last entry may be read at once: by a connection, for another group, or as orphans.
+    /// Returns true if the messages of the last entry are likely to be read immediately: by a connection, by a relay to
+    /// another group, or as orphans.
     #[must_use]
     pub fn has_readers_for_last_entry(&self) -> bool {
         self.woken.values().any(|window| window.last_index() == Some(self.stored.index))
@@ -77,20 +78,21 @@ impl InboxState {
             || self.stored.orphans.len() > 0
     }
 
-    /// The entries from this one on that have a message which some inbox needs, ascending, each with the needed bytes.
+    /// Returns the entries at or after `from` that contain a needed message, in ascending order, each with its needed
+    /// bytes.
     #[must_use]
     pub fn needed_entries(&self, from: LogIndex, most: usize) -> Vec<(LogIndex, u64)> {
         self.needed.entries(from, most)
     }
 
-    /// The ordinals of an entry's needed messages, ascending.
+    /// Returns the ordinals of an entry's needed messages in ascending order.
     #[must_use]
     pub fn needed_of(&self, index: LogIndex) -> Vec<u32> {
         self.needed.ordinals(index)
     }
 }
 
-/// Each item comes with the bytes of its message. `end` is the number behind the last.
+/// Builds a page from items paired with their message sizes. `end` is the queue's next message number.
 fn page(ask: &Ask, waiting: impl Iterator<Item = (Item<Place>, u32)>, end: u64) -> Page<Place> {
     let mut items = Vec::with_capacity(waiting.size_hint().0.min(ask.messages as usize));
     let mut bytes = 0;

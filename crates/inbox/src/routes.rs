@@ -1,4 +1,4 @@
-//! Which topics the group wants, for the nodes that bring it messages.
+//! The group's routes, which tell the nodes which messages to send to the group.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -7,18 +7,19 @@ use rollcall_types::{LogIndex, QoS};
 use crate::query::{Route, RouteChanges};
 use crate::state::InboxState;
 
-/// Bytes of the filters among the changes that are kept.
+/// Maximum total size of the filters in the window of route changes.
 const WINDOW_BYTES_MAX: usize = 4 << 20;
 
 impl InboxState {
-    /// All routes behind this filter, in order.
+    /// Returns a sorted page of the routes after this filter.
     #[must_use]
     pub fn routes(&self, after: &str, most: usize) -> Vec<Route> {
         let behind = self.filters.users.range::<str, _>((Excluded(after), Unbounded));
         behind.filter(|(_, users)| users.is_routed()).take(most).map(|(filter, users)| users.route(filter)).collect()
     }
 
-    /// Whole entries behind this one, about so many routes. `None` when they are not kept any more.
+    /// Returns the route changes after an entry, or `None` if they are no longer retained. The limit is approximate,
+    /// because the changes of one entry are never split.
     #[must_use]
     pub fn route_changes(&self, after: LogIndex, most: usize) -> Option<RouteChanges> {
         let (mut through, mut routes) = (after, Vec::new());
@@ -32,7 +33,7 @@ impl InboxState {
         Some(RouteChanges { through: after.max(self.stored.index), routes })
     }
 
-    /// Whether a subscription of QoS 1 or 2 that is not shared matches the topic.
+    /// Returns true if a non-shared QoS 1 or 2 subscription matches the topic.
     #[must_use]
     pub fn wants(&self, topic: &str) -> bool {
         let mut found = false;
@@ -40,7 +41,7 @@ impl InboxState {
         found
     }
 
-    /// Whether a shared subscription with a member of QoS 1 or 2 matches the topic.
+    /// Returns true if a shared subscription with a QoS 1 or 2 member matches the topic.
     #[must_use]
     pub fn wants_shared(&self, topic: &str) -> bool {
         let mut found = false;

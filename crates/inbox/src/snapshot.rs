@@ -1,4 +1,4 @@
-//! What is stored of a group. All else in its state is worked out from this.
+//! The persistent state of a group. The rest of its state is derived from this.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,25 +16,25 @@ use crate::parts::drops::Drops;
 use crate::parts::inbox::{Slot, Slots};
 use crate::parts::recent::Recent;
 
-/// A group at one entry, without its indexes. It has the same bytes as the state that it was taken of. Its [`Sections`] are
-/// stored after these bytes.
+/// A group's state at one log entry, without its in-memory indexes. It serializes to the same bytes as the full state.
+/// Its [`Sections`] are stored after those bytes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// Of the last entry.
+    /// Index of the last applied entry.
     pub(crate) index: LogIndex,
     pub(crate) time: ClusterTime,
     pub(crate) limits: InboxLimits,
     pub(crate) inboxes: Slots,
     pub(crate) last_attachment: Attachment,
     pub(crate) routes_changed_at: LogIndex,
-    /// Of each incarnation that is not over.
+    /// The last batch number and its outcomes for each unfenced incarnation.
     pub(crate) last_batches: BTreeMap<Owner, (OperationNumber, Vec<Outcome>)>,
     pub(crate) fences: BTreeMap<NodeId, Incarnation>,
-    /// A client's connections below this epoch are over.
+    /// For each client, connections with an epoch below this one have ended.
     pub(crate) epochs: Recent<ClientId, Epoch>,
-    /// Imported QoS 2 messages: the id, the recipient, and the shared subscription.
+    /// Recently imported QoS 2 messages, keyed by publish id, recipient and shared subscription.
     pub(crate) imported: Recent<(u64, ClientId, Option<Arc<str>>), ()>,
-    /// The member of each shared subscription whose turn it was last.
+    /// The member of each shared subscription that round-robin selection chose last.
     pub(crate) turns: BTreeMap<Arc<str>, Slot>,
     pub(crate) orphans: Backlog<()>,
     pub(crate) relays: BTreeMap<InboxGroup, Backlog<(Recipients, u64)>>,
@@ -49,22 +49,23 @@ pub struct Snapshot {
     /// Bytes that the group may hold beyond its limit, because they were queued before the limit was lowered.
     #[serde(skip)]
     pub(crate) excess_bytes: u64,
-    /// Only of sessions that have lost messages.
+    /// Contains only the sessions that have dropped messages.
     #[serde(skip)]
     pub(crate) drops: BTreeMap<Slot, Drops>,
     /// Messages of shared subscriptions that are in no inbox. Replaces `orphans`. No backlog is empty.
     #[serde(skip)]
     pub(crate) parked: BTreeMap<Arc<str>, Backlog<()>>,
-    /// Numbers parked messages over all filters, so that a late [`crate::Housekeeping::Unpark`] removes no newer one.
+    /// The next number for a parked message. All filters share the counter, so that a late
+    /// [`crate::Housekeeping::Unpark`] cannot remove a newer message.
     #[serde(skip)]
     pub(crate) next_parked: u64,
 }
 
-/// What format 7 and later ones add to a [`Snapshot`].
+/// The data that format 7 and later formats add to a [`Snapshot`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Sections(Vec<Section>);
 
-/// Stored: add variants only at the end.
+/// This enum is stored, so add variants only at the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Section {
     Policy { policy: QueuePolicy, excess_bytes: u64 },
@@ -73,7 +74,7 @@ enum Section {
 }
 
 impl Snapshot {
-    /// `None` while the group follows the rules of format 6.
+    /// Returns `None` while the group follows the rules of format 6.
     #[must_use]
     pub fn sections(&self) -> Option<Sections> {
         Some(Sections(vec![
@@ -83,7 +84,7 @@ impl Snapshot {
         ]))
     }
 
-    /// Adds the sections that were stored after it.
+    /// Adds the sections that were stored after the snapshot.
     #[must_use]
     pub fn with_sections(mut self, sections: Option<Sections>) -> Self {
         for section in sections.into_iter().flat_map(|sections| sections.0) {

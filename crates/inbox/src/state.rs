@@ -1,7 +1,6 @@
-//! The state of one inbox group, and its one door: [`InboxState::apply`].
+//! The state of one inbox group. All changes go through [`InboxState::apply`].
 //!
-//! What does not belong here: the rules of single steps (`transitions/`), and questions (`reading.rs`, `routes.rs`,
-//! `answers.rs`).
+//! The individual steps are implemented in `transitions/`, and reads in `reading.rs`, `routes.rs` and `answers.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,32 +29,32 @@ pub struct InboxState {
     pub(crate) attachments: BTreeMap<Attachment, Slot>,
     pub(crate) filters: FilterIndex,
     pub(crate) needed: Needed,
-    /// Inboxes of clients that are away, by when something of them expires.
+    /// The inboxes of offline clients, sorted by the next expiry of the session or one of its messages.
     pub(crate) due: Sorted<(ClusterTime, Slot)>,
-    /// Those that could give up messages, by shared subscription.
+    /// For each shared subscription, the offline members that hold messages which could move to another member.
     pub(crate) stranded: BTreeMap<Arc<str>, BTreeSet<Slot>>,
     /// Inboxes whose overflow is not reported yet.
     pub(crate) drops_to_report: BTreeSet<Slot>,
-    /// Topics, over all subscriptions.
+    /// Total number of superseded retained topics over all subscriptions.
     pub(crate) crossed_out: usize,
-    /// The entry of the snapshot that this was read from. Changes are known behind it.
+    /// The log index of the snapshot that this state was loaded from. Only changes after it are known.
     pub(crate) loaded_at: LogIndex,
     pub(crate) woken: BTreeMap<NodeId, Window<Attachment>>,
     pub(crate) route_window: Window<Route>,
     pub(crate) route_window_bytes: usize,
-    /// Empty between messages: room for the matches of the next, which saves allocating it.
+    /// A scratch buffer for topic matches, reused to avoid allocations. Empty between messages.
     pub(crate) matches: Vec<(Slot, Options)>,
 }
 
 impl InboxState {
-    /// An empty group. All its replicas must begin with the same limits.
+    /// Creates an empty group. All replicas must start with the same limits.
     #[must_use]
     pub fn new(limits: InboxLimits) -> Self {
         Snapshot { limits, ..Snapshot::default() }.into()
     }
 
-    /// A group as it was stored. With a seed that clients do not know they cannot choose filters that make it slow; no
-    /// outcome depends on it.
+    /// Rebuilds the state from a snapshot. A secret hash seed prevents clients from choosing filters that slow down
+    /// lookups. No outcome depends on the seed.
     #[must_use]
     pub fn from_snapshot(stored: Snapshot, seed: u64) -> Self {
         let filters = FilterIndex::with_seed(seed);
@@ -85,18 +84,20 @@ impl InboxState {
             self.attachments.insert(connection.attachment, slot);
             inbox.queue.open();
         }
-        // Dropping the oldest message leaves the stored time earlier than the remaining ones need. All replicas keep it.
+        // After the oldest message is dropped, the stored expiry time can be earlier than necessary. Keep it, so that
+        // all replicas agree.
         let stored_due_at = inbox.due_at;
         self.watch_no_later_than(slot, Some(stored_due_at));
     }
 
-    /// What is to be stored. It shares the inboxes with the state, so taking it is much quicker than a clone.
+    /// Returns the persistent state. It shares the inboxes with this state, so it is much cheaper than a full clone.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         self.stored.clone()
     }
 
-    /// Applies one entry, whose index is beyond all before: an outcome for each step. Time never runs backwards.
+    /// Applies a log entry and returns one outcome per step. `index` must be greater than all earlier indexes. The
+    /// group's time never decreases.
     pub fn apply(&mut self, index: LogIndex, command: &Command) -> Vec<StepOutcome> {
         self.stored.index = index;
         self.stored.time = self.stored.time.max(command.now);

@@ -1,4 +1,4 @@
-//! What a mesh is started with, and which settings are refused.
+//! The mesh configuration and its validation.
 
 use crate::{
     limits::{CALL_QUEUE_MAX_DEFAULT, CALL_QUEUE_MAX_MAX, CLUSTER_NAME_BYTES_MAX},
@@ -11,25 +11,23 @@ use std::{
     sync::Arc,
 };
 
-/// Settings of a mesh.
 pub struct MeshConfig {
-    /// Where to accept peers.
     pub listen: Listen,
     /// `host:port` that the other nodes dial to reach this one.
     pub advertise: String,
-    /// `host:port` of the members to ask first. The mesh only judges whether they are loopback.
+    /// The `host:port` addresses of the members to contact first. The mesh only validates them and checks for loopback.
     pub seeds: Vec<String>,
-    /// Name of the cluster; peers of another one are refused. 1 to 255 bytes.
+    /// The cluster name, 1 to 255 bytes. Peers with a different name are rejected.
     pub cluster_name: String,
-    /// The cluster's secret: proved by challenge, never sent. It authenticates and does not encrypt.
+    /// The cluster secret. Peers authenticate by challenge-response, so it is never sent. It does not encrypt traffic.
     pub secret: Option<String>,
-    /// Mutual TLS.
+    /// Enables mutual TLS.
     pub tls: Option<MeshTls>,
-    /// Who this node is, before ids are known.
     pub me: NodeIdentity,
-    /// Calls of one link that may wait, for the writer or for an answer; more get `CallError::Full`. At least 1.
+    /// The maximum number of queued or unanswered calls per link, at least 1. Further calls fail with
+    /// `CallError::Full`.
     pub call_queue_max: usize,
-    /// Finds the addresses of a name, anew at every dial.
+    /// Resolves peer host names on every dial.
     pub resolver: Arc<dyn Resolve>,
 }
 
@@ -48,19 +46,19 @@ impl fmt::Debug for MeshConfig {
     }
 }
 
-/// What is known of a node before it has an id.
+/// Identifies a node before the cluster has assigned it an id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeIdentity {
     /// The node's stable name.
     pub name: NodeName,
 }
 
-/// Where a mesh accepts peers.
+/// The socket on which the mesh accepts peer connections.
 #[derive(Debug)]
 pub enum Listen {
-    /// Bound at the start; port 0 takes a free one.
+    /// An address to bind at startup. Port 0 selects a free port.
     Address(SocketAddr),
-    /// Bound already.
+    /// A listener that is already bound.
     Bound(TcpListener),
 }
 
@@ -85,15 +83,15 @@ impl From<TcpListener> for Listen {
     }
 }
 
-/// Certificates of the mesh, in PEM. Each side shows its own and checks the other's against `ca`; the certificate must
-/// name the host by which the node is dialled.
+/// The PEM certificates for mutual TLS between nodes. Each side presents its own certificate and verifies the other's
+/// against `ca`. A node's certificate must contain the host name that peers dial.
 #[derive(Clone, PartialEq, Eq)]
 pub struct MeshTls {
-    /// Certificates of the authorities that peers' certificates must go back to.
+    /// The CA certificates that peer certificates must chain to.
     pub ca: Vec<u8>,
     /// This node's certificate, with its chain.
     pub cert: Vec<u8>,
-    /// Its private key.
+    /// The private key of `cert`.
     pub key: Vec<u8>,
 }
 
@@ -103,40 +101,35 @@ impl fmt::Debug for MeshTls {
     }
 }
 
-/// Why settings are refused.
+/// An invalid mesh configuration.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// No name.
     #[error("the cluster has no name: set `name` in [cluster]")]
     NoClusterName,
-    /// Longer than 255 bytes.
     #[error("the cluster's name is longer than {CLUSTER_NAME_BYTES_MAX} bytes: shorten `name` in [cluster]")]
     ClusterNameTooLong,
-    /// A secret of no characters protects nothing.
     #[error("the cluster's secret is empty: set `secret` in [cluster], or leave it out")]
     EmptySecret,
-    /// Neither secret nor TLS, and an address that other machines reach.
+    /// An address is reachable from other machines, but neither a secret nor TLS is configured.
     #[error(
-        "the mesh would be open to others at `{address}`: set `secret` in [cluster] or the files of [cluster.tls], or \
-         keep every mesh address on loopback"
+        "mesh address `{address}` is reachable from other machines without authentication: set `secret` in \
+         [cluster] or the files of [cluster.tls], or use only loopback mesh addresses"
     )]
     Unprotected {
         /// The address that is not loopback.
         address: String,
     },
-    /// Not `host:port`.
-    #[error("`{0}` is no mesh address: write host:port")]
+    #[error("invalid mesh address `{0}`: expected host:port")]
     BadAddress(String),
-    /// Out of range.
     #[error("call_queue_max is {0}; it must be between 1 and {CALL_QUEUE_MAX_MAX}")]
     QueueSize(usize),
-    /// The bound listener's address cannot be read.
+    /// The local address of the bound listener cannot be read.
     #[error("the mesh listener cannot be used: {0}")]
     Listener(String),
 }
 
 impl MeshConfig {
-    /// Settings for one address that is listened on and advertised, without protection.
+    /// Creates a configuration with default limits, no secret and no TLS.
     #[must_use]
     pub fn new(listen: impl Into<Listen>, advertise: String, cluster_name: String, name: NodeName) -> Self {
         MeshConfig {
@@ -152,16 +145,13 @@ impl MeshConfig {
         }
     }
 
-    /// Whether peers must prove something.
+    /// Returns true if peers must authenticate with a secret or TLS.
     #[must_use]
     pub fn is_protected(&self) -> bool {
         self.secret.is_some() || self.tls.is_some()
     }
 
-    /// Checks the settings against each other.
-    ///
-    /// # Errors
-    /// A sentence that says what to set.
+    /// Validates the configuration. Without a secret or TLS, every address must be loopback.
     pub fn validate(&self) -> Result<(), ConfigError> {
         if self.cluster_name.is_empty() {
             return Err(ConfigError::NoClusterName);
@@ -189,7 +179,7 @@ impl MeshConfig {
     }
 }
 
-/// Host and port of `host:port`; an IPv6 address stands in brackets, which are taken off.
+/// Splits `host:port` into host and port, and strips the brackets from an IPv6 address.
 pub(crate) fn split_address(address: &str) -> Result<(&str, u16), ConfigError> {
     let bad = || ConfigError::BadAddress(address.to_owned());
     let (host, port) = address.rsplit_once(':').ok_or_else(bad)?;
@@ -202,12 +192,12 @@ pub(crate) fn split_address(address: &str) -> Result<(&str, u16), ConfigError> {
     if host.is_empty() { Err(bad()) } else { Ok((host, port)) }
 }
 
-/// Whether only this machine reaches the address.
 pub(crate) fn is_loopback(address: IpAddr) -> bool {
     address.to_canonical().is_loopback()
 }
 
-/// The same for a host as written; of the names only `localhost` counts, since any other may resolve to anything.
+/// Returns true for a loopback IP address or `localhost`. Other names do not count, because they may resolve to any
+/// address.
 fn is_loopback_host(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(is_loopback)
 }

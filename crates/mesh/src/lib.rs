@@ -1,11 +1,13 @@
-//! Calls between the nodes of one cluster: authenticated links, many calls on each, snapshots in pieces.
+//! RPC between the nodes of a cluster: authenticated links, multiplexed calls and chunked snapshot transfer.
 //!
-//! Each node dials every other one and sends its calls on the link it dialled, so a pair of nodes has two connections, one for
-//! each direction. Where one is missing, calls go back on the other; where both are, over a node that both reach. A call is answered, refused, or its
-//! outcome is unknown; no call is ever sent twice here. On top of
-//! them [`OutgoingStreams`] and [`IncomingStreams`] are one ordered stream for each direction of a pair, whose items are
-//! sent again until they are taken, and taken once. What the
-//! payloads mean belongs to the shells above, and they also supply the peers.
+//! Each node dials every other node and sends its calls on that outbound link, so each pair of nodes has two
+//! connections. If one is missing, calls use the other in reverse. If both are missing, a third node relays the calls.
+//! A call succeeds, is rejected, or has an unknown outcome. The mesh never retries a call. Calls with the same non-zero
+//! lane number are handled in order.
+//!
+//! [`OutgoingStreams`] and [`IncomingStreams`] use calls to provide one ordered stream per peer and direction. Stream
+//! items are retransmitted until they are acknowledged, and delivered exactly once. The crates that use the mesh define
+//! the payloads and supply the list of peers.
 
 #![forbid(unsafe_code)]
 

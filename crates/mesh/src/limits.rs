@@ -1,129 +1,125 @@
-//! The bounds of the mesh: sizes, queues and waits, in one place.
+//! The size limits, queue limits and timeouts of the mesh.
 
 use std::time::Duration;
 
-/// Largest message on a link, in bytes; decoding refuses more before it allocates.
+/// The maximum size of a gRPC message on a link. The decoder rejects larger messages before allocating memory.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Largest payload of one call or answer, in bytes: what fits in one message with its envelope.
+/// The maximum payload of a call or response. It leaves space for the envelope within one gRPC message.
 pub const PAYLOAD_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 64 * 1024;
-/// Largest item of an ordered stream, in bytes.
 pub const STREAM_ITEM_BYTES_MAX: usize = PAYLOAD_BYTES_MAX / 2;
-/// A batch is closed once its payloads reach this many bytes.
+/// The maximum total payload of a batch that has more than one frame.
 pub(crate) const BATCH_BYTES: usize = 256 * 1024;
-/// An answer, or a call of an inbox group, with more bytes than this lets other frames pass.
+/// Responses and inbox group calls above this size are bulk frames, which other frames may overtake.
 pub(crate) const BULK_BYTES: usize = 64 * 1024;
-/// Most frames in one batch.
 pub(crate) const BATCH_FRAMES_MAX: usize = 512;
-/// Payload bytes that may wait for the writer of one link.
+/// The maximum payload bytes in the send queue of one link.
 pub(crate) const QUEUE_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
-/// Default of `call_queue_max`: calls of one link that wait for the writer or for an answer.
+/// The default for `call_queue_max`, the number of queued or unanswered calls per link.
 pub const CALL_QUEUE_MAX_DEFAULT: usize = 8192;
-/// Largest accepted `call_queue_max`.
+/// The largest valid value of `call_queue_max`.
 pub(crate) const CALL_QUEUE_MAX_MAX: usize = 1_000_000;
-/// Longest deadline of a call; longer ones are cut to it.
+/// Longer call deadlines are reduced to this value.
 pub const CALL_DEADLINE_MAX: Duration = Duration::from_secs(600);
-/// Longest sentence of a refusal, in bytes; the rest is cut off.
+/// Longer rejection messages are truncated to this length.
 pub(crate) const REFUSAL_BYTES_MAX: usize = 1024;
 
-/// Calls without a lane that are handled at once for one link; more are refused.
+/// The maximum number of unordered (lane 0) calls handled concurrently per link. Further calls are rejected.
 pub(crate) const IN_FLIGHT_PER_LINK_MAX: usize = 16_384;
-/// Distinct lanes of one link; calls on more are refused.
+/// The maximum number of lanes (ordered call queues) per link. Calls on further lanes are rejected.
 pub const LANES_PER_LINK_MAX: usize = 4096;
-/// Calls that wait in one lane; more are refused. As many as a peer with default settings has under way.
+/// The maximum number of queued calls per lane; further calls are rejected. It equals a peer's default limit of calls
+/// in flight.
 pub const LANE_QUEUE_MAX: usize = CALL_QUEUE_MAX_DEFAULT;
-/// Answers of one link that wait for the writer; beyond it handlers wait, within their deadlines.
+/// The maximum number of unsent responses per link. When the queue is full, handlers wait until their call's deadline.
 pub(crate) const REPLY_QUEUE_MAX: usize = 1024;
-/// How long a new link of a peer waits for the handlers of the one it replaces.
+/// How long a peer's new link waits for the handlers of its previous link to stop.
 pub(crate) const PREDECESSOR_WAIT: Duration = Duration::from_secs(1);
 
-/// Largest message before a connection is authenticated, in bytes.
+/// The maximum size of a message on a connection that is not yet authenticated.
 pub(crate) const HELLO_REQUEST_BYTES_MAX: usize = 8 * 1024;
-/// Largest hello a node may give of itself, in bytes.
+/// The maximum size of a node's hello payload (its self-description).
 pub const HELLO_BYTES_MAX: usize = 256 * 1024;
-/// Largest answer to a hello, in bytes.
 pub(crate) const HELLO_REPLY_BYTES_MAX: usize = HELLO_BYTES_MAX + 8 * 1024;
-/// Longest cluster name, and longest cluster id, in bytes.
+/// The maximum length of a cluster name or cluster id.
 pub(crate) const CLUSTER_NAME_BYTES_MAX: usize = 255;
-/// How long a connection may take to authenticate itself.
+/// The time that a new connection has to authenticate.
 pub(crate) const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(3);
-/// Connections accepted at once; beyond it new ones wait in the listen queue, and the oldest that have not authenticated
-/// themselves make room.
+/// The maximum number of open inbound connections. At the limit, new connections wait in the listen queue and the
+/// oldest unauthenticated ones are closed.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;
-/// But not before they have had this time.
+/// The minimum age at which an unauthenticated connection may be closed to admit a new one.
 pub(crate) const STAY_AT_LEAST: Duration = Duration::from_millis(250);
-/// Streams open at once on one connection.
+/// The maximum number of concurrent HTTP/2 streams per connection.
 pub(crate) const STREAMS_PER_CONNECTION_MAX: u32 = 16;
-/// Largest header list of a request, in bytes.
+/// The maximum size of a request's HTTP/2 header list.
 pub(crate) const HEADER_BYTES_MAX: u32 = 16 * 1024;
-/// Pause after the listener could not accept.
+/// The delay before the listener retries after an accept error.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Longest time to resolve, connect, authenticate and open a link.
+/// The total time allowed to resolve, connect, authenticate and open a link.
 pub(crate) const DIAL_DEADLINE: Duration = Duration::from_secs(3);
-/// Addresses of one name that are tried in one dial.
+/// The maximum number of resolved addresses that one dial attempt tries.
 pub(crate) const ADDRESSES_PER_DIAL_MAX: usize = 8;
-/// First pause after a failed dial.
+/// The delay after the first failed dial.
 pub(crate) const BACKOFF_FIRST: Duration = Duration::from_millis(10);
-/// Longest pause between dials.
+/// The maximum delay between dial attempts.
 pub const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// A peer that cannot be reached is a line of the log this often.
+/// The minimum interval between warnings about an unreachable peer or rejected connections.
 pub(crate) const NO_LINK_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// A link that held this long starts the pauses anew.
+/// The reconnect backoff is reset if a link stayed up for this long.
 pub(crate) const LINK_STEADY: Duration = Duration::from_secs(1);
-/// A connection is asked for a sign of life this often.
+/// The interval between HTTP/2 keepalive pings.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// A connection that gave no sign of life for this long after being asked is closed.
+/// A connection is closed if a keepalive ping is not acknowledged within this time.
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// HTTP/2 receive window of one stream, in bytes: a large append does not wait for window updates.
+/// The HTTP/2 receive window per stream. It is sized so that a large Raft append does not wait for window updates.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
-/// HTTP/2 receive window of one connection, in bytes.
+/// The HTTP/2 receive window per connection.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// Peers are asked this often whom they reach, where there are three nodes or more.
+/// The interval at which a node queries each peer for the nodes it can reach. Applies only with three or more nodes.
 pub(crate) const REACH_EVERY: Duration = Duration::from_millis(300);
-/// Longest wait for their answers: a link that lives answers at once.
+/// The timeout of a reachability query. A healthy link responds immediately.
 pub(crate) const REACH_WITHIN: Duration = Duration::from_secs(3);
-/// A link that is up and has brought no answer for so long is silent: its peer may be cut off. A few questions long.
+/// An open link that has delivered no response for this long is considered unresponsive. This spans several
+/// reachability queries.
 pub(crate) const SILENT_AFTER: Duration = Duration::from_millis(1200);
-/// A peer whose link is down or silent for so long is reached over a relay, where there is one. Long enough for a
-/// link that broke to be dialled anew a few times.
+/// Calls switch to a relay, if one exists, after the direct link has been down or unresponsive for this long. This
+/// allows several redial attempts first.
 pub(crate) const RELAY_AFTER: Duration = Duration::from_millis(300);
-/// A link has to answer for so long before calls to its peer leave the relay again.
+/// Calls switch back from a relay after the direct link has been responsive for this long.
 pub(crate) const RELAY_UNTIL_UP_FOR: Duration = Duration::from_secs(2);
-/// Most nodes in such an answer that are believed.
+/// The maximum number of nodes read from a reachability response.
 pub(crate) const REACH_NODES_MAX: usize = 4096;
-/// Payload bytes of one peer's calls that are passed on and not answered; more are refused, but for a single one.
+/// The maximum payload bytes of in-flight calls that this node relays for one peer. A single call may exceed it.
 pub(crate) const RELAY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Largest snapshot, in bytes.
 pub const SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
-/// Largest head of a snapshot, in bytes.
+/// The maximum size of a snapshot's header.
 pub const SNAPSHOT_HEAD_BYTES_MAX: usize = 1024 * 1024;
-/// Largest piece of a snapshot, in bytes.
 pub const SNAPSHOT_PIECE_BYTES_MAX: usize = 256 * 1024;
-/// Largest first allocation for a snapshot's data; it grows with what arrives.
+/// The maximum initial size of a snapshot's receive buffer, in bytes. The buffer grows as data arrives.
 pub(crate) const SNAPSHOT_FIRST_ALLOCATION: usize = 4 * 1024 * 1024;
-/// Snapshots received at once; more are refused.
+/// The maximum number of snapshots received concurrently. Further snapshots are rejected.
 pub(crate) const SNAPSHOTS_AT_ONCE_MAX: usize = 4;
-/// How long the receiver waits for the next piece.
+/// How long the receiver of a snapshot waits for the next chunk.
 pub(crate) const SNAPSHOT_PIECE_WAIT: Duration = Duration::from_secs(10);
 
-/// Room for what one peer has not taken of its stream, in KiB; an item takes at least one.
+/// The capacity for unacknowledged stream items per peer, in KiB. Each item uses at least 1 KiB.
 pub(crate) const STREAM_QUEUE_KIB_MAX: u32 = 64 * 1024;
-/// Most items in one batch of a stream.
 pub(crate) const STREAM_BATCH_ITEMS_MAX: usize = 512;
-/// A batch of a stream with more than one item has at most this many bytes of items.
+/// The maximum total item size of a stream batch that has more than one item.
 pub(crate) const STREAM_BATCH_BYTES: usize = 256 * 1024;
-/// Batches of one stream that wait for their acknowledgements.
+/// The maximum number of unacknowledged batches per stream.
 pub(crate) const STREAM_BATCHES_UNDER_WAY: usize = 8;
-/// Answers to items of one stream that are kept until the sender is known to have them.
+/// The maximum number of item responses that a stream's receiver retains until the sender confirms receipt.
 pub(crate) const STREAM_ANSWERS_MAX: usize = STREAM_BATCHES_UNDER_WAY * STREAM_BATCH_ITEMS_MAX;
-/// Longest wait for an acknowledgement before the batch goes again.
+/// A stream batch is retransmitted if it is not acknowledged within this time.
 pub(crate) const STREAM_CALL_WITHIN: Duration = Duration::from_secs(5);
-/// Longest time that an item counts as not taken since a slow consumer of the peer has it.
+/// The maximum time by which a slow consumer on the peer can delay the completion of a stream item.
 pub(crate) const STREAM_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Pause before what was not acknowledged goes again.
+/// The delay before unacknowledged stream items are retransmitted.
 pub(crate) const STREAM_PAUSE: Duration = Duration::from_millis(10);
 
-/// How long a stop waits for tasks and connections to end.
+/// How long shutdown waits for tasks and connections to end.
 pub(crate) const SHUTDOWN_WAIT: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! What all parts of this node's mesh share: who it is, whom it serves with, and what ends with it.
+//! The state shared by all parts of the mesh: the node's identity, the handlers and the shutdown token.
 
 use crate::{
     config::{MeshTls, is_loopback},
@@ -16,30 +16,32 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Gives the node's present hello: what others may hear before ids are known. Opaque to the mesh; at most
-/// [`HELLO_BYTES_MAX`](crate::HELLO_BYTES_MAX) bytes. Called on the network's tasks: it must not block.
+/// Provides the node's current hello: the self-description that other nodes can fetch before node ids are known. The
+/// payload is opaque to the mesh and limited to [`HELLO_BYTES_MAX`](crate::HELLO_BYTES_MAX) bytes. Network tasks call
+/// this trait, so it must not block.
 pub trait HelloSource: Send + Sync + 'static {
-    /// The encoded hello.
+    /// Returns the encoded hello.
     fn hello(&self) -> Vec<u8>;
 }
 
-/// Who this node is, once that is known.
+/// The node id and cluster id of this node, which are known after it has joined.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Identity {
     pub(crate) me: NodeId,
     pub(crate) cluster_id: String,
 }
 
-/// A member of another cluster with this node's cluster name and secret has dialled this address as one of its members.
+/// A connection attempt by a member of a different cluster that has the same cluster name and secret and expects one of
+/// its own members at this address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForeignDial {
     /// The id of the caller's cluster.
     pub cluster_id: String,
-    /// When it dialled.
+    /// The time of the attempt.
     pub at: Instant,
 }
 
-/// This node's side of the mesh.
+/// The shared state of this node's mesh.
 pub(crate) struct Local {
     pub(crate) name: NodeName,
     pub(crate) cluster_name: String,
@@ -58,7 +60,7 @@ pub(crate) struct Local {
     refusal_logged_at: Mutex<Option<Instant>>,
 }
 
-/// What a mesh is handed at its start.
+/// The settings and handlers that the mesh needs at startup.
 pub(crate) struct Dependencies {
     pub(crate) name: NodeName,
     pub(crate) cluster_name: String,
@@ -95,18 +97,19 @@ impl Local {
         self.identity.borrow().clone()
     }
 
-    /// Whether this node may talk to an address at all: without secret and TLS only to its own machine.
+    /// Returns true if this node may connect to the address. Without a secret or TLS, only loopback is allowed.
     pub(crate) fn may_reach(&self, address: IpAddr) -> bool {
         self.secret.is_some() || self.tls.borrow().is_some() || is_loopback(address)
     }
 
-    /// Says once in a while why this node refuses those who dial it: a wrong secret would show on the other side alone.
+    /// Logs a rejected inbound connection, with rate-limited warnings. Without this, a wrong secret would be visible
+    /// only in the dialling node's log.
     pub(crate) fn log_refusal(&self, why: &str) {
         let mut logged_at = self.refusal_logged_at.lock();
         if logged_at.is_some_and(|logged_at| logged_at.elapsed() < NO_LINK_LOG_INTERVAL) {
-            return tracing::debug!(why, "a connection is refused");
+            return tracing::debug!(why, "rejected a connection from another node");
         }
         *logged_at = Some(Instant::now());
-        tracing::warn!(why, "a connection of another node is refused");
+        tracing::warn!(why, "rejected a connection from another node");
     }
 }

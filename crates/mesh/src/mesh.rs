@@ -1,4 +1,4 @@
-//! The mesh of one node, as the shells use it.
+//! The public API of the mesh.
 
 use crate::{
     config::{ConfigError, Listen, MeshConfig, MeshTls},
@@ -24,53 +24,38 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Why a mesh does not start.
+/// An error that prevents the mesh from starting or from using new certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum MeshError {
-    /// The settings are refused.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The address cannot be listened on.
     #[error("the mesh cannot listen on {address}: {source}")]
-    Listen {
-        /// The address wanted.
-        address: String,
-        /// Why not.
-        source: io::Error,
-    },
-    /// The certificates cannot be used.
+    Listen { address: String, source: io::Error },
     #[error("the files of [cluster.tls] cannot be used: {0}")]
     Tls(String),
-    /// Started outside of a tokio runtime.
     #[error("the mesh must be started within a tokio runtime")]
     NoRuntime,
 }
 
-/// The links of this node to the others. Everything ends with [`Mesh::shutdown`], or at the latest when it is dropped.
+/// This node's links to the other nodes. All tasks stop on [`Mesh::shutdown`] or when the value is dropped.
 pub struct Mesh {
     links: Arc<Links>,
     address: SocketAddr,
 }
 
 impl MeshTls {
-    /// Whether they can be used together.
-    ///
-    /// # Errors
-    /// What is wrong with them.
+    /// Checks that the CA, the certificate and the key form a valid TLS configuration.
     pub fn check(&self) -> Result<(), MeshError> {
         listen::check(self).map_err(|error| MeshError::Tls(dial::with_causes(&error)))
     }
 }
 
 impl Mesh {
-    /// Starts to listen. Only hello is answered until [`Mesh::identify`] is called. Must be called within a tokio
-    /// runtime.
+    /// Starts listening. Must be called within a tokio runtime. The mesh accepts no links until [`Mesh::identify`] is
+    /// called.
     ///
-    /// A future of `handler` is dropped when its call's deadline passes or its link ends, since nobody hears its answer
-    /// then; one that panics ends the link.
-    ///
-    /// # Errors
-    /// See [`MeshError`].
+    /// A `handler` future is dropped when its call's deadline passes or its link closes, because the response can no
+    /// longer be delivered. A panic in the handler closes the link.
     pub fn start(
         config: MeshConfig,
         handler: Arc<dyn PeerHandler>,
@@ -99,14 +84,14 @@ impl Mesh {
         Ok(Mesh { links, address })
     }
 
-    /// Where it listens.
+    /// Returns the address on which the mesh listens.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// Sets this node's identity; a cluster id has at most 255 bytes. From now on links are dialled and accepted. With another
-    /// id or cluster than before, all links begin anew.
+    /// Sets this node's id and cluster id (at most 255 bytes), which enables dialling and accepting links. If either
+    /// value changes, all links are reopened.
     pub fn identify(&self, me: NodeId, cluster_id: String) {
         let identity = Some(Identity { me, cluster_id });
         let former = self.links.local.identity.borrow().clone();
@@ -114,21 +99,22 @@ impl Mesh {
             self.links.local.identity.send_replace(identity);
             if former.is_some() {
                 self.links.inbound.end_all();
-                self.links.returns.end_all("this node has another id now");
+                self.links.returns.end_all("this node's id changed");
             }
         }
     }
 
-    /// The peers to keep links to, with the `host:port` to dial. Those no longer named are let go; an address that has
-    /// changed counts from the next dial on, which comes at once when there is no link.
+    /// Sets the peers and their `host:port` addresses. Outbound links to removed peers are closed. A changed address
+    /// applies from the next dial, which happens immediately if the link is down.
     pub fn set_peers(&self, peers: BTreeMap<NodeId, String>) {
         outbound::set_peers(&self.links, peers);
     }
 
-    /// Uses other certificates for all connections from now on; present ones go on.
+    /// Replaces the certificates for new connections. Existing connections stay open.
     ///
     /// # Errors
-    /// When they cannot be used; the former ones stay. When the mesh was started without TLS.
+    /// Fails if the certificates are invalid or the mesh was started without TLS. The previous certificates stay in
+    /// use.
     pub fn renew_tls(&self, tls: MeshTls) -> Result<(), MeshError> {
         if self.links.local.tls.borrow().is_none() {
             return Err(MeshError::Tls("the mesh was started without TLS".to_owned()));
@@ -138,38 +124,40 @@ impl Mesh {
         Ok(())
     }
 
-    /// Asks whoever answers at `host:port` for its hello, within the deadline. Both sides prove the cluster secret.
+    /// Fetches the hello of the node at `host:port`. Both sides authenticate with the cluster secret.
     ///
     /// # Errors
-    /// `Unreachable` when there is no such answer, `Refused` with the peer's sentence.
+    /// `Unreachable` if no valid response arrives before the deadline, or `Refused` with the peer's reason.
     pub async fn hello(&self, address: &str, deadline: Duration) -> Result<Vec<u8>, CallError> {
         let deadline = deadline.min(CALL_DEADLINE_MAX);
         match tokio::time::timeout(deadline, dial::dial(&self.links.local, address, None)).await {
             Ok(Ok(dialled)) => Ok(dialled.hello.to_vec()),
             Ok(Err(error)) => Err(error.into()),
-            Err(_) => {
-                Err(CallError::Unreachable(format!("{address} gave no hello within {} ms", deadline.as_millis())))
-            }
+            Err(_) => Err(CallError::Unreachable(format!(
+                "the hello request to {address} timed out after {} ms",
+                deadline.as_millis()
+            ))),
         }
     }
 
-    /// Asks whoever answers at `host:port` to become a member, within the deadline. Both sides prove the cluster secret.
+    /// Sends a join request to the node at `host:port`. Both sides authenticate with the cluster secret.
     ///
     /// # Errors
-    /// `Refused` with the peer's sentence, `Unreachable` when nobody was asked, `Unknown` when the answer is missing;
-    /// asking again is harmless.
+    /// `Refused` with the peer's reason, `Unreachable` if the request was not sent, or `Unknown` if no response arrived
+    /// before the deadline. Retrying is safe.
     pub async fn join(&self, address: &str, request: Bytes, deadline: Duration) -> Result<Bytes, CallError> {
         let deadline = deadline.min(CALL_DEADLINE_MAX);
         let asking = async { join::ask(dial::dial(&self.links.local, address, None).await?, request).await };
-        let late = || CallError::Unknown(format!("{address} gave no answer within {} ms", deadline.as_millis()));
+        let late =
+            || CallError::Unknown(format!("the join request to {address} timed out after {} ms", deadline.as_millis()));
         tokio::time::timeout(deadline, asking).await.unwrap_or_else(|_| Err(late()))
     }
 
-    /// Asks a peer and waits for the answer until the deadline. A peer whose link has been down for a while is asked over
-    /// a relay, where there is one.
+    /// Calls a peer and waits for the response until the deadline. If the direct link has been down for a while, the
+    /// call goes through a relay, if one exists.
     ///
     /// # Errors
-    /// See [`CallError`]; it says whether the call was handled.
+    /// The [`CallError`] variant indicates whether the peer may have handled the call.
     pub async fn call(
         &self,
         to: NodeId,
@@ -182,11 +170,11 @@ impl Mesh {
         self.begin_call(to, kind, group, lane, payload, deadline)?.wait().await
     }
 
-    /// As [`Mesh::call`], in two steps: the call has its place in its lane when this returns, so that many may be under
-    /// way in a known order without a task for each.
+    /// Starts a call without waiting for the response. The call's position in its lane is fixed when this returns, so
+    /// one task can have many calls in flight in a known order.
     ///
     /// # Errors
-    /// `Unreachable`, `Full`, and `Refused` for a payload that is too large. Nothing was sent.
+    /// `Unreachable`, `Full`, or `Refused` if the payload is too large. In each case nothing was sent.
     pub fn begin_call(
         &self,
         to: NodeId,
@@ -205,11 +193,11 @@ impl Mesh {
         begun
     }
 
-    /// Sends a snapshot to a peer and waits until it is installed. Needs no link: it takes a connection of its own, and is
-    /// never relayed.
+    /// Sends a snapshot to a peer and waits until it is installed. The transfer uses its own connection and is never
+    /// relayed.
     ///
     /// # Errors
-    /// See [`CallError`]; `Refused` also for one that is too large.
+    /// See [`CallError`]. A snapshot that is too large fails with `Refused`.
     pub async fn send_snapshot(
         &self,
         to: NodeId,
@@ -219,47 +207,48 @@ impl Mesh {
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
         let Some(peer) = self.links.peers.get(to) else {
-            return Err(CallError::Unreachable(format!("node {to} is no peer of this node")));
+            return Err(CallError::Unreachable(format!("node {to} is not a peer of this node")));
         };
         let snapshot = Outgoing { to, address: peer.address(), group, head, data: data.into() };
         let sending = snapshot::send(&self.links.local, snapshot, deadline.min(CALL_DEADLINE_MAX));
         match self.links.local.ended.run_until_cancelled(sending).await {
             Some(outcome) => outcome,
-            None => Err(CallError::Unknown("this node's mesh has ended".to_owned())),
+            None => Err(CallError::Unknown("this node's mesh has shut down".to_owned())),
         }
     }
 
-    /// Whether there is a link to the peer, whoever dialled it.
+    /// Returns true if a direct link to the peer is open, regardless of which side dialled.
     #[must_use]
     pub fn is_connected(&self, peer: NodeId) -> bool {
         self.links.connected.borrow().contains(&peer)
     }
 
-    /// The peers whose links are up, as they change.
+    /// Subscribes to the set of directly connected peers.
     #[must_use]
     pub fn connected_watch(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.links.connected.subscribe()
     }
 
-    /// The latest dial by a member of a cluster that this node does not belong to, or not yet.
+    /// Subscribes to the latest connection attempt by a member of a cluster that this node does not (yet) belong to.
     #[must_use]
     pub fn foreign_dials(&self) -> watch::Receiver<Option<ForeignDial>> {
         self.links.local.foreign_dial.subscribe()
     }
 
-    /// The peers that calls have a way to, as they change.
+    /// Subscribes to the reachable peers and the next hop to each.
     #[must_use]
     pub fn reached_watch(&self) -> watch::Receiver<BTreeMap<NodeId, NextHop>> {
         self.links.ways.reached()
     }
 
-    /// The peers that calls go to over a relay, each with that node.
+    /// Returns the relay of each peer whose calls are currently relayed.
     #[must_use]
     pub fn relayed(&self) -> BTreeMap<NodeId, NodeId> {
         self.links.ways.relayed()
     }
 
-    /// Ends all links, connections and tasks, and waits for them: for 5 seconds at most. Calls under way are unknown.
+    /// Stops all links, connections and tasks, and waits up to 5 seconds for them. Calls in flight fail with an unknown
+    /// outcome.
     pub async fn shutdown(&self) {
         self.links.local.ended.cancel();
         self.links.local.tasks.close();

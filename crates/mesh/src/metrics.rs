@@ -1,4 +1,4 @@
-//! What the mesh counts. Handles are fetched once, at the start.
+//! The mesh metrics. Their handles are created once at startup.
 
 use metrics::{Counter, Gauge, counter, gauge};
 use rollcall_contracts::CallError;
@@ -29,7 +29,6 @@ const SNAPSHOT_RECEIVED: &str = "rollcall_mesh_snapshot_received_bytes_total";
 /// 1 while calls to a peer use a relay, otherwise 0; the labels are node ids.
 const RELAYED_PAIRS: &str = "rollcall_mesh_relayed_pairs";
 
-/// The handles of one mesh.
 pub(crate) struct Metrics {
     answered: Counter,
     unreachable: Counter,
@@ -38,35 +37,30 @@ pub(crate) struct Metrics {
     full: Counter,
     /// Calls received.
     pub(crate) received: Counter,
-    /// Batches written.
     pub(crate) batches: Counter,
-    /// Frames in them; frames for each batch show how well calls share messages.
+    /// Frames written. Frames per batch shows how effective batching is.
     pub(crate) frames: Counter,
-    /// Links this node dialled that are up.
     pub(crate) links: Gauge,
-    /// Links that broke.
     pub(crate) breaks: Counter,
-    /// Connections that did not prove what they had to.
+    /// Connections that failed the handshake checks.
     pub(crate) rejected: Counter,
-    /// Snapshot bytes sent.
     pub(crate) snapshot_sent: Counter,
-    /// Snapshot bytes received.
     pub(crate) snapshot_received: Counter,
-    /// A lane, or the number of lanes, was at its bound.
+    /// Calls rejected because a lane's queue or the number of lanes was at its limit.
     pub(crate) lanes_full: Counter,
-    /// Too many calls were in flight.
+    /// Calls rejected because too many calls were in flight.
     pub(crate) in_flight_full: Counter,
-    /// The answers' queue had no room for a refusal.
+    /// Responses dropped because the response queue was full.
     pub(crate) replies_full: Counter,
-    /// Too many snapshots arrived at once.
+    /// Snapshots rejected because too many were being received.
     pub(crate) snapshots_full: Counter,
-    /// Calls of this node that left over a relay.
+    /// Calls that this node sent through a relay.
     pub(crate) relayed_out: Counter,
-    /// Calls of others that came over a relay.
+    /// Calls that this node received through a relay.
     pub(crate) relayed_in: Counter,
-    /// Calls that this node passed on, as the relay of two others.
+    /// Calls that this node relayed between two other nodes.
     pub(crate) relayed_through: Counter,
-    /// Too much of one peer was being passed on.
+    /// Calls not relayed because the caller had too many relayed bytes in flight.
     pub(crate) relay_full: Counter,
 }
 
@@ -100,12 +94,12 @@ impl Metrics {
         }
     }
 
-    /// Notes that calls to a peer go over a relay, or no longer do.
+    /// Records whether calls to `peer` go through the relay `over`.
     pub(crate) fn relayed_pair(peer: NodeId, over: NodeId, relayed: bool) {
         gauge!(RELAYED_PAIRS, "peer" => peer.to_string(), "over" => over.to_string()).set(f64::from(u8::from(relayed)));
     }
 
-    /// Counts the end of a call.
+    /// Counts a finished call by its result.
     pub(crate) fn call<T>(&self, result: &Result<T, CallError>) {
         match result {
             Ok(_) => &self.answered,

@@ -1,4 +1,5 @@
-//! Snapshots: cut into pieces by the sender, put together and bounded by the receiver.
+//! Snapshot transfer: the sender splits a snapshot into chunks, and the receiver reassembles it and enforces size
+//! limits.
 
 use crate::{
     limits::{
@@ -19,7 +20,6 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Status, Streaming};
 
-/// What is sent.
 pub(crate) struct Outgoing {
     pub(crate) to: NodeId,
     pub(crate) address: String,
@@ -28,20 +28,20 @@ pub(crate) struct Outgoing {
     pub(crate) data: Bytes,
 }
 
-/// Sends a snapshot on a connection of its own, so that the calls of the link do not wait behind it.
+/// Sends a snapshot on a dedicated connection, so that it does not delay the calls on the link.
 pub(crate) async fn send(local: &Local, snapshot: Outgoing, deadline: Duration) -> Result<Bytes, CallError> {
     let Outgoing { to, address, group, head, data } = snapshot;
     if head.len() > SNAPSHOT_HEAD_BYTES_MAX || data.len() > SNAPSHOT_BYTES_MAX {
         return Err(CallError::Refused(format!(
-            "a snapshot of {} bytes, its head of {}, is more than is sent ({SNAPSHOT_BYTES_MAX}, \
-             {SNAPSHOT_HEAD_BYTES_MAX})",
+            "a snapshot of {} bytes with a header of {} bytes exceeds the limits ({SNAPSHOT_BYTES_MAX} and \
+             {SNAPSHOT_HEAD_BYTES_MAX} bytes)",
             data.len(),
             head.len()
         )));
     }
     let until = tokio::time::Instant::now() + deadline;
     let dialling = tokio::time::timeout(DIAL_DEADLINE.min(deadline), dial::dial(local, &address, Some(to))).await;
-    let dialled = dialling.map_err(|_| CallError::Unreachable(format!("{address} gave no connection in time")))??;
+    let dialled = dialling.map_err(|_| CallError::Unreachable(format!("connecting to {address} timed out")))??;
     let mut client = MeshClient::new(dialled.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let size = data.len() as u64;
     let head = SnapshotHead { version: PROTOCOL_VERSION, group, head, data_bytes: size };
@@ -49,7 +49,7 @@ pub(crate) async fn send(local: &Local, snapshot: Outgoing, deadline: Duration) 
     let answer = match tokio::time::timeout_at(until, client.install_snapshot(pieces)).await {
         Ok(Ok(reply)) => reply.into_inner(),
         Ok(Err(status)) => return Err(CallError::Unknown(dial::sentence(&status))),
-        Err(_) => return Err(CallError::Unknown(format!("none within {} ms", deadline.as_millis()))),
+        Err(_) => return Err(CallError::Unknown(format!("timed out after {} ms", deadline.as_millis()))),
     };
     match answer.result {
         Some(snapshot_reply::Result::Payload(payload)) => {
@@ -57,11 +57,11 @@ pub(crate) async fn send(local: &Local, snapshot: Outgoing, deadline: Duration) 
             Ok(payload)
         }
         Some(snapshot_reply::Result::Refused(sentence)) => Err(CallError::Refused(sentence)),
-        None => Err(CallError::Unknown("the peer sent an empty answer".to_owned())),
+        None => Err(CallError::Unknown("the peer sent an empty response".to_owned())),
     }
 }
 
-/// The head, then the data in pieces that share the snapshot's memory.
+/// Yields the header and then the data chunks, without copying the data.
 fn chunks(head: SnapshotHead, mut data: Bytes) -> impl Iterator<Item = SnapshotChunk> + Send + 'static {
     let mut head = Some(head);
     std::iter::from_fn(move || {
@@ -76,7 +76,7 @@ fn chunks(head: SnapshotHead, mut data: Bytes) -> impl Iterator<Item = SnapshotC
     })
 }
 
-/// Receives a snapshot and hands it over.
+/// Receives a snapshot and passes it to the handler for installation.
 pub(crate) async fn receive(
     local: &Local,
     from: NodeId,
@@ -85,17 +85,17 @@ pub(crate) async fn receive(
     let refused = |sentence: String| Ok(SnapshotReply { result: Some(snapshot_reply::Result::Refused(sentence)) });
     let Ok(room) = Arc::clone(&local.snapshot_room).try_acquire_owned() else {
         local.metrics.snapshots_full.increment(1);
-        return refused("this node receives as many snapshots as it can".to_owned());
+        return refused("this node is already receiving the maximum number of snapshots".to_owned());
     };
     let Some(snapshot_chunk::Part::Head(head)) = next(&mut stream).await? else {
-        return Err(Status::invalid_argument("a snapshot begins with its head"));
+        return Err(Status::invalid_argument("the snapshot stream does not start with a header"));
     };
     if head.version != PROTOCOL_VERSION {
         return refused(version_refusal(head.version));
     }
     let size = usize::try_from(head.data_bytes).unwrap_or(usize::MAX);
     if size > SNAPSHOT_BYTES_MAX || head.head.len() > SNAPSHOT_HEAD_BYTES_MAX {
-        return refused(format!("a snapshot of {size} bytes is more than this node takes ({SNAPSHOT_BYTES_MAX})"));
+        return refused(format!("a snapshot of {size} bytes exceeds this node's limit ({SNAPSHOT_BYTES_MAX})"));
     }
     let mut data = Vec::with_capacity(size.min(SNAPSHOT_FIRST_ALLOCATION));
     while data.len() < size {
@@ -103,12 +103,12 @@ pub(crate) async fn receive(
             return Err(Status::invalid_argument("the snapshot ended before its announced size"));
         };
         if piece.is_empty() || piece.len() > SNAPSHOT_PIECE_BYTES_MAX || data.len() + piece.len() > size {
-            return Err(Status::invalid_argument("a piece of the snapshot has a wrong size"));
+            return Err(Status::invalid_argument("a snapshot chunk has an invalid size"));
         }
         data.extend_from_slice(&piece);
     }
     if next(&mut stream).await?.is_some() {
-        return Err(Status::invalid_argument("the snapshot goes on beyond its announced size"));
+        return Err(Status::invalid_argument("the snapshot is larger than its announced size"));
     }
     local.metrics.snapshot_received.increment(head.data_bytes);
     match install(local, Arc::clone(&local.handler), room, (from, head.group, head.head, Bytes::from(data))).await? {
@@ -120,15 +120,15 @@ pub(crate) async fn receive(
     }
 }
 
-/// Runs the handler on a thread of its own. Installing may keep a thread busy for seconds, and on a thread of the runtime
-/// it would hold up the connection's own task, whose silence the sender takes for death.
+/// Runs the handler on a blocking thread. Installation can take seconds. On a runtime thread it would stall the
+/// connection's task, and the sender would consider the connection dead.
 async fn install(
     local: &Local,
     handler: Arc<dyn PeerHandler>,
     room: OwnedSemaphorePermit,
     (from, group, head, data): (NodeId, u32, Bytes, Bytes),
 ) -> Result<Result<Bytes, String>, Status> {
-    // Given up with the connection, or with the mesh.
+    // The installation is cancelled when the connection closes or the mesh shuts down.
     let given_up = local.ended.child_token();
     let _guard = given_up.clone().drop_guard();
     let runtime = tokio::runtime::Handle::current();
@@ -138,22 +138,22 @@ async fn install(
     });
     match installing.await {
         Ok(Some(answer)) => Ok(answer),
-        Ok(None) => Err(Status::unavailable("this node's mesh has ended")),
+        Ok(None) => Err(Status::unavailable("this node's mesh has shut down")),
         Err(error) => {
-            tracing::error!(peer = %from, %error, "the handler of a snapshot has failed");
-            Err(Status::internal("the handler of a snapshot has failed on this node"))
+            tracing::error!(peer = %from, %error, "the snapshot handler failed");
+            Err(Status::internal("the snapshot handler failed on this node"))
         }
     }
 }
 
-/// The next part; `None` at the end of the stream.
+/// Reads the next chunk. Returns `None` at the end of the stream.
 async fn next(stream: &mut Streaming<SnapshotChunk>) -> Result<Option<snapshot_chunk::Part>, Status> {
     match tokio::time::timeout(SNAPSHOT_PIECE_WAIT, stream.message()).await {
         Ok(Ok(Some(chunk))) => {
-            chunk.part.map(Some).ok_or_else(|| Status::invalid_argument("a piece of the snapshot is empty"))
+            chunk.part.map(Some).ok_or_else(|| Status::invalid_argument("a snapshot chunk is empty"))
         }
         Ok(Ok(None)) => Ok(None),
         Ok(Err(status)) => Err(status),
-        Err(_) => Err(Status::deadline_exceeded("the snapshot did not go on")),
+        Err(_) => Err(Status::deadline_exceeded("timed out waiting for the next snapshot chunk")),
     }
 }

@@ -7,38 +7,38 @@ use rollcall_session::Limits;
 use rollcall_tls::Certificates;
 use std::{net::SocketAddr, sync::Arc};
 
-/// How long ntex flushes a stream that shuts down.
+/// How long ntex may flush a stream that is shutting down.
 const FLUSH_LIMIT: Seconds = Seconds(1);
 
 /// Settings of the MQTT listeners of one node.
 #[derive(Clone, Debug)]
 pub struct ListenerConfig {
-    /// Where plain MQTT is listened for. Port 0: any free port, kept when the listener is opened again.
+    /// The address for plain MQTT. Port 0 selects a free port, which is reused when the listener reopens.
     pub mqtt: Option<SocketAddr>,
-    /// Where MQTT over TLS is listened for.
+    /// The address for MQTT over TLS.
     pub mqtts: Option<SocketAddr>,
-    /// Where MQTT over WebSocket is listened for, at the path `/mqtt`.
+    /// The address for MQTT over WebSocket (path `/mqtt`).
     pub ws: Option<SocketAddr>,
-    /// Where MQTT over WebSocket over TLS is listened for, at the path `/mqtt`.
+    /// The address for MQTT over WebSocket with TLS (path `/mqtt`).
     pub wss: Option<SocketAddr>,
     /// The certificates for `mqtts` and `wss`.
     pub certificates: Option<Arc<Certificates>>,
-    /// A header of the PROXY protocol comes first on each connection, whatever the listener.
+    /// Whether every connection, on all listeners, must start with a PROXY protocol header.
     pub proxy_protocol: bool,
-    /// Threads that serve connections, at least 1.
+    /// The number of threads that serve connections; at least 1.
     pub workers: usize,
-    /// Sockets before CONNACK, beyond which no further socket is accepted until some are through or, where
-    /// nothing comes from the client, gone.
+    /// The maximum number of sockets that have not received CONNACK. At the limit, accepting pauses until some of them
+    /// complete the handshake or idle ones are evicted.
     pub pending_max: usize,
-    /// Connections that wait in the kernel to be accepted.
+    /// The length of the kernel's accept queue.
     pub backlog: u32,
-    /// Refuse client ids, user names, topics and filters with control characters and non-characters, which a server
-    /// may (MQTT-1.5.4), as outside test suites expect.
+    /// Whether to reject client ids, usernames, topics and filters that contain control characters or non-characters.
+    /// MQTT-1.5.4 permits this, and third-party test suites expect it.
     pub plain_names: bool,
-    /// Say why in words to MQTT 5 clients that are refused something, unless they do not want it. Outside test suites
-    /// compare packets byte for byte.
+    /// Whether rejections sent to MQTT 5 clients carry a reason string, unless the client opts out. This is optional
+    /// because third-party test suites compare packets byte for byte.
     pub reason_strings: bool,
-    /// Limits of each connection, the connect timeout among them.
+    /// Per-connection limits, including the connect timeout.
     pub limits: Arc<Limits>,
 }
 
@@ -61,16 +61,13 @@ impl Default for ListenerConfig {
     }
 }
 
-/// What lies between the socket and the MQTT bytes.
+/// The protocol stack that carries the MQTT bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Transport {
-    /// Nothing.
     Tcp,
-    /// TLS.
     Tls,
-    /// WebSocket.
     WebSocket,
-    /// TLS, and WebSocket in it.
+    /// WebSocket over TLS.
     SecureWebSocket,
 }
 
@@ -84,7 +81,7 @@ impl Transport {
     }
 }
 
-/// What all connections share.
+/// State and settings shared by all connections.
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) broker: Arc<Broker>,

@@ -1,15 +1,15 @@
-//! Making room: a socket before CONNACK that is asked to go does so unless its client has said something. Who is asked,
-//! and when, is the broker's affair.
+//! Evicts idle sockets that have not received CONNACK, to free capacity for new ones. The broker decides which socket
+//! to evict and when. A socket whose client has just sent bytes may stay.
 
 use crate::transport::socket::Gate;
 use rollcall_broker::{Broker, OpenSocket};
 
-/// How often a thread's other work and the network are looked at between the question and the answer, so that bytes
-/// which are there count, however busy the thread is.
+/// How often the task yields after an eviction request, so that bytes that have already arrived are read even on a busy
+/// thread.
 const LOOKS: usize = 2;
 
-/// Waits, while it is the client's turn, until the socket has to make room. To be polled after all that may bring
-/// something of the client's.
+/// Resolves when the socket is evicted while the node waits for the client. Poll this after all futures that read from
+/// the client.
 pub(crate) async fn crowded_out(socket: &mut OpenSocket, gate: &Gate, broker: &Broker) {
     loop {
         let reads = gate.reads();

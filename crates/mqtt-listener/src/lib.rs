@@ -1,17 +1,15 @@
-//! The MQTT edge of a node: sockets and bytes on one side, `broker` on the other.
+//! The MQTT listeners of a node: connects client sockets to the `broker` crate.
 //!
-//! MQTT 3.1, 3.1.1 and 5.0 on one port, over TCP, TLS and WebSocket. ntex gives workers, buffers, filters and the codecs of
-//! ntex-mqtt; the connection engine is ours: [`rollcall_session::Connection`] decides, `connection/mod.rs` carries out.
-//! Listening sockets can be closed and opened again within one process while the workers stay, which a node does when
-//! its lease runs out and it comes back with a new incarnation.
+//! MQTT 3.1, 3.1.1 and 5.0 share a port, over TCP, TLS or WebSocket. ntex provides the workers, buffers and filters,
+//! and ntex-mqtt the codecs. [`rollcall_session::Connection`] implements the protocol rules, and `connection/mod.rs`
+//! executes its effects. Listening sockets can be closed and reopened while the workers keep running; a node does that
+//! when its lease expires and it registers a new incarnation.
 //!
-//! One task serves a connection, beside the one that moves its bytes. Every packet to a client passes
-//! `connection/outbound.rs`, and the bytes pass the lease once more right before the system call that writes them
+//! Each connection has two tasks: one runs the protocol and one does the socket I/O. Every outgoing packet passes the
+//! lease check in `connection/outbound.rs`. The lease is checked again directly before each write system call
 //! (`transport/socket.rs`).
 //!
-//! What does not belong here: protocol rules (`session`), the registry, claims and subscriptions (`broker`).
-//!
-//! TLS and WebSocket are filters between the socket and the MQTT bytes; `transport/layers.rs` puts them in place.
+//! TLS and WebSocket are ntex filters on the socket; `transport/layers.rs` sets them up.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! The listeners of one node, on threads of their own: one that accepts, and the workers.
+//! The MQTT listeners of one node. They run on dedicated threads: one acceptor and a pool of workers.
 
 use crate::{
     ListenerConfig,
@@ -16,10 +16,10 @@ use std::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-/// Commands that wait for the accepting thread.
+/// The capacity of the acceptor thread's command channel.
 const COMMANDS_WAITING: usize = 4;
 
-/// Where the listeners listen, with the ports they got. They stay the same when listeners are closed and opened again.
+/// The bound addresses, with their actual ports. They do not change when the listeners are closed and reopened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Addresses {
     /// Plain MQTT.
@@ -32,27 +32,22 @@ pub struct Addresses {
     pub wss: Option<SocketAddr>,
 }
 
-/// Why listeners could not be opened. Nothing listens then.
+/// Why the listeners could not be opened. After an error, no listener is open.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The address cannot be listened at. Retry when it is free, or with another.
-    #[error("cannot listen at {address}: {source}")]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// Why.
-        source: io::Error,
-    },
-    /// A listener over TLS has no certificate to show.
+    /// Binding or listening failed. Retry when the address is free, or use another one.
+    #[error("cannot listen on {address}: {source}")]
+    Listen { address: SocketAddr, source: io::Error },
+    /// A TLS listener is configured without a certificate.
     #[error("mqtts and wss need certificates")]
     NoCertificate,
-    /// The thread could not be started, or has ended.
-    #[error("the listeners' thread is not running: {0}")]
+    /// The acceptor thread could not be started or has exited.
+    #[error("the listener thread is not running: {0}")]
     Thread(String),
 }
 
-/// The MQTT listeners of one node. To be shut down with [`MqttListeners::shutdown`]; dropping them stops the threads
-/// without waiting.
+/// The MQTT listeners of one node. Stop them with [`MqttListeners::shutdown`]; dropping them stops the threads without
+/// waiting.
 #[derive(Debug)]
 pub struct MqttListeners {
     commands: mpsc::Sender<Command>,
@@ -68,10 +63,10 @@ enum Command {
 }
 
 impl MqttListeners {
-    /// Checks that the addresses are free, without accepting anybody.
+    /// Checks that all addresses can be bound, without accepting connections.
     ///
     /// # Errors
-    /// [`StartError::Listen`] with the first address that is not.
+    /// [`StartError::Listen`] for the first address that cannot be bound.
     pub fn check_addresses(config: &ListenerConfig) -> Result<(), StartError> {
         for address in [config.mqtt, config.mqtts, config.ws, config.wss].into_iter().flatten() {
             Listener::bind(address).map_err(|source| StartError::Listen { address, source })?;
@@ -80,9 +75,6 @@ impl MqttListeners {
     }
 
     /// Starts the threads and opens the listeners.
-    ///
-    /// # Errors
-    /// When an address cannot be listened at, or no thread can be started.
     pub async fn start(config: ListenerConfig, broker: Arc<Broker>) -> Result<Self, StartError> {
         let (commands, received) = mpsc::channel(COMMANDS_WAITING);
         let thread = std::thread::Builder::new()
@@ -96,35 +88,34 @@ impl MqttListeners {
         Ok(listeners)
     }
 
-    /// Where they listen.
     #[must_use]
     pub fn addresses(&self) -> Addresses {
         self.addresses
     }
 
-    /// Closes the listening sockets: from now on new TCP connections are refused. Open connections are not touched;
-    /// the broker closes them. Does nothing when they are closed.
+    /// Closes the listening sockets, so that new TCP connections are refused. Established connections stay open until
+    /// the broker closes them. Does nothing if the listeners are already closed.
     pub async fn close(&self) {
         let (done, wait) = oneshot::channel();
         if self.commands.send(Command::Close(done)).await.is_ok() {
-            // An error means that the thread has ended, and its sockets with it.
+            // An error means that the thread has exited, which also closed its sockets.
             drop(wait.await);
         }
     }
 
-    /// Opens the listening sockets again, at the same addresses. Does nothing when they are open.
+    /// Reopens the listening sockets on the same addresses. Does nothing if they are already open.
     ///
     /// # Errors
-    /// When an address cannot be listened at; then none is open.
+    /// Fails if any address cannot be bound; all listeners are then closed.
     pub async fn open(&self) -> Result<Addresses, StartError> {
-        let ended = || StartError::Thread("it has ended".into());
+        let ended = || StartError::Thread("it has exited".into());
         let (done, wait) = oneshot::channel();
         self.commands.send(Command::Open(done)).await.map_err(|_| ended())?;
         wait.await.map_err(|_| ended())?
     }
 
-    /// Closes the listeners and stops the threads. Connections still open are dropped, so the broker should have
-    /// closed them before.
+    /// Closes the listeners and stops the threads. Remaining connections are dropped, so the broker should close them
+    /// first.
     pub async fn shutdown(mut self) {
         let (done, wait) = oneshot::channel();
         if self.commands.send(Command::Shutdown(done)).await.is_ok() {
@@ -133,12 +124,12 @@ impl MqttListeners {
         if let Some(thread) = self.thread.take()
             && tokio::task::spawn_blocking(move || thread.join()).await.is_err()
         {
-            tracing::error!("the listeners' thread did not end properly");
+            tracing::error!("the listener thread did not exit cleanly");
         }
     }
 }
 
-/// The accepting thread's one task: obeys commands and accepts sockets.
+/// The main loop of the acceptor thread: executes commands and accepts sockets.
 async fn attend(config: ListenerConfig, broker: Arc<Broker>, mut commands: mpsc::Receiver<Command>) {
     let mut workers = Workers::start(config.workers, Shared::new(broker.clone(), &config));
     workers.ready().await;
@@ -148,7 +139,7 @@ async fn attend(config: ListenerConfig, broker: Arc<Broker>, mut commands: mpsc:
             biased;
             command = commands.recv() => match command {
                 Some(Command::Open(done)) => {
-                    // Here and below an error means that nobody waits any more.
+                    // A send error, here and below, means that the caller has stopped waiting.
                     let _ = done.send(attendant.open());
                 }
                 Some(Command::Close(done)) => {
@@ -172,13 +163,13 @@ async fn attend(config: ListenerConfig, broker: Arc<Broker>, mut commands: mpsc:
     }
 }
 
-/// The listeners there may be.
+/// The transports that can have a listener.
 const PORTS: [Transport; 4] = [Transport::Tcp, Transport::Tls, Transport::WebSocket, Transport::SecureWebSocket];
 
 struct Attendant {
     config: ListenerConfig,
     broker: Arc<Broker>,
-    /// One for each of [`PORTS`].
+    /// One slot for each entry of [`PORTS`].
     listeners: [Option<Listener>; PORTS.len()],
 }
 
@@ -187,7 +178,7 @@ impl Attendant {
         let opened = self.open_each();
         match &opened {
             Ok(addresses) => {
-                // A port that was chosen is kept.
+                // Remember the ports that the OS assigned, so that reopening uses them again.
                 self.config.mqtt = addresses.mqtt;
                 self.config.mqtts = addresses.mqtts;
                 self.config.ws = addresses.ws;
@@ -219,11 +210,11 @@ impl Attendant {
 
     fn close(&mut self) {
         for listener in self.listeners.iter_mut().filter_map(Option::take) {
-            tracing::info!(address = %listener.address, "no longer listening");
+            tracing::info!(address = %listener.address, "stopped listening");
         }
     }
 
-    /// The next socket of any listener, once there are not too many before CONNACK.
+    /// Waits until the number of sockets without CONNACK is below the limit, then accepts from any listener.
     async fn accept(&self) -> (TcpStream, SocketAddr, Transport) {
         self.broker.sockets.pending_at_most(self.config.pending_max.saturating_sub(1)).await;
         let [mqtt, mqtts, ws, wss] = self.listeners.each_ref().map(Option::as_ref);
@@ -237,12 +228,13 @@ impl Attendant {
     }
 
     fn hand_over(&self, workers: &Workers, tcp: TcpStream, peer: SocketAddr, transport: Transport) {
-        // Subscribed before the socket counts: whoever closes all that count reaches those no worker has taken up yet.
+        // Subscribe to the close signal before counting the socket, so that closing all counted sockets also reaches
+        // those that no worker has picked up yet.
         let closing = self.broker.sockets.closing_signal();
         let socket = self.broker.sockets.open();
         let opened = self.broker.lease.now();
         if !workers.hand_over(Accepted { tcp, peer, transport, opened, socket, closing }) {
-            tracing::warn!("no worker takes a socket");
+            tracing::warn!("no worker is available; the accepted socket was closed");
         }
     }
 }

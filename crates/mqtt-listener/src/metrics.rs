@@ -2,35 +2,34 @@
 
 use metrics::{Unit, counter, describe_counter};
 
-/// Sockets closed before their CONNACK, by cause.
+/// Counts sockets that closed before CONNACK, by cause.
 const UNANSWERED: &str = "rollcall_connections_unanswered_total";
-/// Failures to accept a socket.
 const ACCEPT_FAILURES: &str = "rollcall_accept_failures_total";
 
-/// Registers the descriptions of the listeners' metrics with the recorder in force.
+/// Registers the descriptions of the listener metrics with the current recorder.
 pub fn describe_metrics() {
     describe_counter!(UNANSWERED, Unit::Count, "sockets that ended before CONNACK, by cause");
     describe_counter!(ACCEPT_FAILURES, Unit::Count, "sockets that could not be accepted");
 }
 
-/// Why a socket ended before CONNACK.
+/// Why a connection ended before it was admitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unanswered {
-    /// No CONNECT in time.
+    /// No CONNECT arrived within the connect timeout.
     ConnectTimeout,
-    /// No CONNECT when others needed the room.
+    /// The socket was idle and was closed to free capacity for new sockets.
     CrowdedOut,
-    /// Bytes that are no valid CONNECT, or no valid upgrade.
+    /// The client sent an invalid CONNECT or an invalid WebSocket upgrade.
     Invalid,
-    /// The client went away.
+    /// The client closed the connection.
     PeerGone,
-    /// No well-formed header of the PROXY protocol where one is expected.
+    /// The required PROXY protocol header was missing or malformed.
     ProxyHeader,
-    /// The TLS handshake failed, or the client's certificate is not accepted.
+    /// The TLS handshake failed, or the client certificate was rejected.
     Tls,
-    /// The broker refused.
+    /// The broker rejected the connection.
     Refused,
-    /// The node closes.
+    /// The node is closing its client sockets.
     Closing,
 }
 
@@ -48,17 +47,19 @@ impl Unanswered {
         }
     }
 
-    /// The same for people.
+    /// Returns a human-readable description.
     pub(crate) fn text(self) -> &'static str {
         match self {
-            Unanswered::ConnectTimeout => "no CONNECT came in time",
-            Unanswered::CrowdedOut => "no CONNECT had come when others needed the room",
-            Unanswered::Invalid => "what came is no MQTT",
-            Unanswered::PeerGone => "the client went away",
-            Unanswered::ProxyHeader => "no header of the PROXY protocol came, which listeners.proxy_protocol asks for",
+            Unanswered::ConnectTimeout => "no CONNECT arrived within the connect timeout",
+            Unanswered::CrowdedOut => "closed while waiting for CONNECT because too many connections were pending",
+            Unanswered::Invalid => "the received data is not valid MQTT",
+            Unanswered::PeerGone => "the client closed the connection",
+            Unanswered::ProxyHeader => {
+                "no valid PROXY protocol header was received; listeners.proxy_protocol requires one"
+            }
             Unanswered::Tls => "the TLS handshake failed",
             Unanswered::Refused => "the connection was refused",
-            Unanswered::Closing => "the node closes",
+            Unanswered::Closing => "the node is closing its connections",
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Connections that ended before CONNACK: all are counted, and refusals are recorded for operators.
+//! Counts connections that end before they are admitted, and records rejections for operators.
 
 use crate::metrics::{Unanswered, unanswered};
 use rollcall_broker::{Broker, Refused};
 use rollcall_session::{Authenticating, ConnectRequest};
 use std::net::SocketAddr;
 
-/// Who asked to be let in.
+/// The identity that a connecting client presented.
 #[derive(Debug)]
 pub(crate) struct Asking {
     client_id: String,
@@ -24,11 +24,11 @@ impl From<&Authenticating> for Asking {
     }
 }
 
-/// Why a socket did not come as far as its first packet.
+/// Describes a connection that ended before it was admitted.
 #[derive(Debug)]
 pub(crate) struct NotOpened {
     pub(crate) cause: Unanswered,
-    /// Empty where the cause says it all.
+    /// Empty if the description of `cause` is sufficient.
     pub(crate) why: String,
     pub(crate) address: SocketAddr,
 }
@@ -36,7 +36,7 @@ pub(crate) struct NotOpened {
 pub(crate) fn record(broker: &Broker, ended: NotOpened, asking: Option<Asking>) {
     let NotOpened { cause, why, address } = ended;
     unanswered(cause);
-    // Balancers open and close connections all the time to see whether somebody listens.
+    // Do not record these: load balancers constantly open and close connections as health checks.
     if matches!(cause, Unanswered::PeerGone | Unanswered::Closing) {
         return;
     }

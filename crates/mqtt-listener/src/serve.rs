@@ -1,4 +1,4 @@
-//! From an accepted socket to a connection that is served: socket, filters, engine.
+//! Sets up an accepted socket: adds the transport layers, then runs the connection engine.
 
 use crate::{
     config::{Shared, Transport},
@@ -21,7 +21,6 @@ use std::{
     time::Duration,
 };
 
-/// A socket that a listener accepted.
 pub(crate) struct Accepted {
     pub(crate) tcp: TcpStream,
     pub(crate) peer: SocketAddr,
@@ -31,7 +30,7 @@ pub(crate) struct Accepted {
     pub(crate) closing: ClosingSignal,
 }
 
-/// Serves one socket to its end.
+/// Serves one socket until its connection ends.
 pub(crate) async fn serve(accepted: Accepted, shared: Shared) {
     let gate = Rc::new(Gate::default());
     let Accepted { tcp, peer, transport, opened, mut socket, mut closing } = accepted;

@@ -1,4 +1,4 @@
-//! The threads that serve connections: ntex's worker pool, which takes accepted sockets in turn.
+//! The ntex worker pool that serves connections. Accepted sockets are assigned to its threads round-robin.
 
 use crate::{
     config::Shared,
@@ -8,10 +8,9 @@ use ntex::{Service, ServiceCtx, ServiceFactory};
 use ntex_server::{Server, ServerConfiguration, WorkerPool};
 use tokio::sync::watch;
 
-/// How long workers may go on with their connections when the pool stops. The broker closes them before.
+/// How long workers may keep serving connections when the pool stops. The broker normally closes them first.
 const STOP_LIMIT_MS: u32 = 2000;
 
-/// The running pool.
 pub(crate) struct Workers {
     server: Server<Accepted>,
     ready: watch::Receiver<bool>,
@@ -30,24 +29,23 @@ impl Workers {
         Workers { server, ready }
     }
 
-    /// Waits until a worker takes sockets.
+    /// Waits until at least one worker accepts sockets.
     pub(crate) async fn ready(&mut self) {
-        // An error means that the pool is gone; handing over will report it.
+        // An error means that the pool has stopped; `hand_over` will report that.
         drop(self.ready.wait_for(|ready| *ready).await);
     }
 
-    /// Hands a socket over. False when no worker takes it; then it is closed.
+    /// Passes a socket to a worker. Returns false and closes the socket if no worker is available.
     pub(crate) fn hand_over(&self, accepted: Accepted) -> bool {
         self.server.process(accepted).is_ok()
     }
 
-    /// Stops the threads.
     pub(crate) async fn stop(&self) {
         self.server.stop(true).await;
     }
 }
 
-/// Makes the service of each worker thread.
+/// Creates the service of each worker thread.
 #[derive(Clone)]
 struct Pool {
     shared: Shared,

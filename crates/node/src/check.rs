@@ -1,4 +1,4 @@
-//! What a node would refuse at its start, found without starting one: files are read, nobody is asked.
+//! Finds start-up errors without starting a node. It reads files but makes no network requests.
 
 use crate::{
     access::{authenticators, first_accounts},
@@ -7,7 +7,7 @@ use crate::{
     settings,
 };
 
-/// All that is wrong with a configuration beyond what its own text shows.
+/// Returns the errors that loading a configuration does not detect, such as invalid keys and certificates.
 #[must_use]
 pub fn check(config: &Config) -> Vec<StartError> {
     let between_nodes = || {

@@ -1,65 +1,58 @@
-//! Why a node does not start.
+//! Errors that prevent a node from starting or force it to exit.
 
 use rollcall_cluster::Objection;
 use rollcall_serving::ServeError;
 
-/// What ends a start; each sentence says what to do.
+/// A fatal error of a node. Where possible, the message tells the operator what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The configuration contradicts itself.
     #[error("{0}")]
     Config(#[from] crate::config::ConfigError),
-    /// The data directory cannot be used.
     #[error("{0}")]
     Directory(#[from] rollcall_storage::DirectoryError),
-    /// The store cannot be used.
     #[error("{0}")]
     Store(#[from] rollcall_storage::StoreError),
-    /// A listener or the links between nodes cannot start.
+    /// The mesh listener or the links between nodes cannot start.
     #[error("{0}")]
     Mesh(#[from] rollcall_mesh::MeshError),
-    /// A group does not start.
+    /// A Raft group cannot start.
     #[error("{0}")]
     Group(#[from] rollcall_raft::GroupError),
-    /// The HTTP listeners do not start.
+    /// The HTTP listeners cannot start.
     #[error("{0}")]
     Gateway(#[from] rollcall_http_gateway::GatewayError),
-    /// The certificates of the listeners cannot be used.
+    /// The listeners' certificates cannot be loaded.
     #[error("listeners.tls: {0}")]
     Certificates(#[from] rollcall_tls::LoadError),
-    /// The seeds disagree with this node.
+    /// This node's cluster settings are invalid, or conflict with its seeds or its data directory.
     #[error("{0}")]
     Formation(String),
-    /// Accounts of the configuration cannot be used.
+    /// A configured user, policy or authenticator is invalid.
     #[error("{0}")]
     Accounts(String),
-    /// A listener's address is not one.
-    #[error("{key}: {value:?} is no address to listen on; write host:port, e.g. 127.0.0.1:1883")]
-    Address {
-        /// Which key.
-        key: &'static str,
-        /// What it says.
-        value: String,
-    },
+    /// A listen address is invalid.
+    #[error("{key}: invalid listen address {value:?}; use host:port, e.g. 127.0.0.1:1883")]
+    Address { key: &'static str, value: String },
     /// An MQTT listener cannot be opened.
-    #[error("{0}: set another address in [listeners], or stop what listens there")]
+    #[error("{0}: set another address in [listeners], or stop the process that uses this one")]
     Listen(String),
-    /// The cluster counts this node no more.
+    /// This node is no longer a member of the cluster.
     #[error(
-        "this node has left the cluster, or was replaced by another of its name: remove its data_dir if it is to join \
-         again"
+        "this node has left the cluster, or was replaced by another node with the same name; to join again, \
+         remove its data_dir"
     )]
     Departed,
-    /// Another process is this member.
+    /// Another process is running as this member.
     #[error(
-        "another process is this node, with the data directory that this one has a copy of, or with the directory itself \
-         in another place: give this one an empty data_dir and a name of its own, or stop the other one"
+        "another process is already running as this node, with a copy of this data directory or with the same \
+         directory at another location; stop that process, or give this node an empty data_dir and a unique \
+         name"
     )]
     DirectoryInUse,
-    /// The directory was put back.
+    /// The data directory was rolled back to an older state.
     #[error(
-        "the data directory is older than what the other nodes know of it, as after a disk was put back: what it once \
-         acknowledged is missing in it; empty data_dir, and this node joins again under its name"
+        "the data directory is out of date: it lacks data that this node acknowledged earlier, e.g. because \
+         the disk was rolled back; empty data_dir, and the node will rejoin under the same name"
     )]
     OldDirectory,
     /// A majority of a group's replicas has lost committed entries.
@@ -68,28 +61,29 @@ pub enum StartError {
          rolled back or lost writes. Restore a backup into a new cluster, or accept the loss and empty this node's data_dir"
     )]
     Diverged(rollcall_types::GroupId),
-    /// This node is a cluster of its own, and another one of that name counts on it.
+    /// This node bootstrapped its own cluster, but another cluster with the same name has it as a member.
     #[error(
-        "this node has bootstrapped a cluster of its own, but the cluster with the same name and id {cluster_id} dials it \
-         as a member: to join that one, set `seeds` in [cluster] and empty data_dir; to stay apart, remove the member there"
+        "this node has bootstrapped a cluster of its own, but cluster {cluster_id}, which has the same name, \
+         connects to it as a member; to join that cluster, set `seeds` in [cluster] and empty data_dir; to \
+         stay separate, remove this member from that cluster"
     )]
     SecondCluster {
-        /// The other one.
+        /// The id of the other cluster.
         cluster_id: String,
     },
-    /// The others have another cluster.
+    /// This node's cluster was replaced by a new one that was restored from its backup.
     #[error(
-        "this node's cluster was made anew from its backup, as the cluster with id {cluster_id}: remove its data_dir if \
-         it is to join that one"
+        "this node's cluster was replaced by cluster {cluster_id}, which was restored from its backup; to \
+         join the new cluster, remove this node's data_dir"
     )]
     ClusterRemade {
-        /// The new one.
+        /// The id of the new cluster.
         cluster_id: String,
     },
-    /// The node was told to stop while it started.
+    /// A shutdown was requested during start-up.
     #[error("stopped while starting")]
     Stopped,
-    /// A fault of the program.
+    /// A bug or another unexpected failure.
     #[error("{0}")]
     Internal(String),
 }

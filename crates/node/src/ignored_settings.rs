@@ -1,4 +1,4 @@
-//! What a configuration says and what has no effect on a member of a cluster: somebody should know.
+//! Warns about settings that have no effect because this node already belongs to a cluster.
 
 use crate::{config::Config, membership::formation};
 use rollcall_mesh::Mesh;
@@ -6,30 +6,30 @@ use rollcall_raft::Replication;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Looks once, when the cluster is known, and says what it finds in the log.
+/// Logs the ignored settings once, after the cluster is known.
 pub(crate) async fn report(config: Config, mesh: Arc<Mesh>, replication: Arc<Replication>, ended: CancellationToken) {
     let looking = async {
-        // A member goes by its data, whatever its seeds are.
+        // A member takes its cluster from its data directory, not from its seeds.
         for refusal in formation::refusals(&config.cluster.seeds, &mesh).await {
-            tracing::warn!(%refusal, "a seed in the configuration is none of this node's cluster, which it goes on in");
+            tracing::warn!(%refusal, "a configured seed rejected this node; the node stays in its current cluster");
         }
         let unknown = unknown_users(&config, &replication).await;
         if !unknown.is_empty() {
             tracing::warn!(
                 users = unknown.join(", "),
-                "auth.bootstrap_users counts only when a cluster is first formed: this one has no such users; \
-                 `rollcall users add` makes them"
+                "ignoring users in auth.bootstrap_users that do not exist in this cluster: the setting \
+                 applies only at bootstrap; create them with `rollcall users add`"
             );
         }
     };
     ended.run_until_cancelled(looking).await;
 }
 
-/// Accounts of the configuration that the cluster has not.
+/// Returns the configured bootstrap users that do not exist in the cluster.
 async fn unknown_users(config: &Config, replication: &Replication) -> Vec<String> {
     let replica = replication.groups().cluster().replica();
     let mut watch = replica.watch();
-    // They come with the first command of a new cluster.
+    // Wait for the bootstrap command, which creates the initial users.
     while replica.read().state.formed().is_none() {
         if watch.changed().await.is_err() {
             return Vec::new();

@@ -1,5 +1,4 @@
-//! What the data directory of a node that does not run says: every transition that the feeds of its partitions keep.
-//! What does not belong here: how that is printed, and a node that runs, which answers over its listeners.
+//! Reads the transitions in the partition feeds from the data directory of a stopped node.
 
 use crate::StartError;
 use rollcall_presence::{FeedEntry, Transition};
@@ -8,51 +7,48 @@ use rollcall_types::PartitionId;
 use serde::Serialize;
 use std::path::Path;
 
-/// One transition of one client.
+/// A client's state transition, as read from a feed on disk.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct PastTransition {
-    /// Partition of the client.
     pub partition: u16,
-    /// Index of the log entry that made it.
+    /// Index of the log entry that caused the transition.
     pub index: u64,
-    /// Place among the transitions of that entry.
+    /// Position among the transitions of that log entry.
     pub ordinal: u32,
     /// Cluster time, in milliseconds.
     pub at_ms: u64,
-    /// The client.
     pub client_id: String,
-    /// Epoch of the connection concerned.
     pub epoch: u64,
-    /// Id of the node that holds or held it.
+    /// Id of the node that holds or held the connection.
     pub node: u64,
-    /// The incarnation of that node.
     pub incarnation: u64,
-    /// What happened: `connected`, `disconnected`, `will_due`.
+    /// One of `connected`, `disconnected` and `will_due`.
     pub transition: &'static str,
-    /// Why it ended.
+    /// The reason for a disconnect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<&'static str>,
 }
 
-/// One partition on this disk.
+/// The contents of one partition in the data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionOnDisk {
-    /// Which.
     pub partition: u16,
-    /// The last log entry on this disk. The entries at the end may not be committed.
+    /// Index of the last log entry on disk. The last entries may be uncommitted.
     pub last_index: u64,
-    /// The transitions kept, in order.
+    /// The transitions that the feed still retains, oldest first.
     pub transitions: Vec<PastTransition>,
 }
 
-/// Reads a data directory, partition by partition, up to the last log entry on this disk. Nothing is changed, but the
-/// directory is locked meanwhile.
+/// Reads each partition of a data directory up to its last log entry. It locks the directory but does not change it.
 ///
 /// # Errors
-/// When it is no data directory, a node holds it, or it is damaged.
+/// Fails if the path is not a data directory, a running node has locked it, or it is corrupt.
 pub async fn partitions_on_disk(path: &Path) -> Result<Vec<PartitionOnDisk>, StartError> {
     if !path.join("header").is_file() {
-        let what = format!("{} is no data directory of a node; give the one that node.data_dir names", path.display());
+        let what = format!(
+            "{} is not a node's data directory; pass the directory that node.data_dir points to",
+            path.display()
+        );
         return Err(StartError::Internal(what));
     }
     let directory = DataDirectory::open(path)?;
@@ -64,7 +60,7 @@ pub async fn partitions_on_disk(path: &Path) -> Result<Vec<PartitionOnDisk>, Sta
         let replica = rollcall_raft::recall(&store, partition).await.map_err(StartError::Internal)?;
         let applied = replica.read();
         let feed = applied.state.presence.feed();
-        // Entries that fell out are gone; what is kept begins right after them.
+        // If the feed has dropped old entries, read from the first one that remains.
         let kept = feed.after(None, usize::MAX).or_else(|gap| feed.after(Some(gap.last_dropped), usize::MAX));
         let kept = kept.map_err(|gap| StartError::Internal(gap.to_string()))?;
         found.push(PartitionOnDisk {

@@ -1,7 +1,7 @@
-//! One node composed of its parts: configuration, the order of starting and stopping, and the adapters between the parts.
+//! Assembles a Rollcall node from its components. This crate contains the configuration, the start-up and shutdown
+//! order, and the adapters between components.
 //!
-//! Start reading at [`Node`]. What does not belong here: a rule (floors 0 and 1), a mechanism, or an edge; only what
-//! ties them together.
+//! Start reading at [`Node`]. Domain logic and protocol handling belong in the lower crates.
 
 #![forbid(unsafe_code)]
 
@@ -27,8 +27,8 @@ pub use check::check;
 pub use errors::StartError;
 pub use node::{Node, Stopped};
 pub use readiness::{Complaint, Log};
-/// The way into the management API on a node's own machine.
+/// Authenticates a management API call with the cluster secret.
 pub use rollcall_admission::prove_secret;
-/// The form of a backup, for whoever holds a file.
+/// The backup file format, for tools that read a backup.
 pub use rollcall_backup as backup_file;
 pub use rollcall_contracts::LogLevel;

@@ -1,4 +1,4 @@
-//! The MQTT listeners, as serving terms open and close them.
+//! Opens and closes the MQTT listeners at the start and end of each serving term.
 
 use async_trait::async_trait;
 use rollcall_broker::Broker;
@@ -6,7 +6,7 @@ use rollcall_mqtt_listener::{ListenerConfig, MqttListeners};
 use rollcall_serving::Listeners;
 use std::sync::Arc;
 
-/// The workers start with the first term and live as long as the process.
+/// The MQTT listeners. Their workers start with the first serving term and run until the node shuts down.
 pub(crate) struct NodeListeners {
     config: ListenerConfig,
     broker: Arc<Broker>,

@@ -1,16 +1,17 @@
-//! How much memory this process may use, where no setting says so.
+//! Derives the default memory budget for message queues from the container's limit or the machine's memory.
 
 use std::fs;
 
 /// Where Linux reports the container's limit (cgroups of either version) and the machine's memory.
 const LIMIT_FILES: [&str; 3] =
     ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes", "/proc/meminfo"];
-/// Assumed when none of the files gives a limit.
+/// The memory size to assume if none of the files gives a limit.
 const FALLBACK_BYTES: u64 = 1024 * 1024 * 1024;
-/// The part that may be taken up by messages that wait: one in so many.
+/// By default, queued messages may use the available memory divided by this number.
 const QUEUES_SHARE: u64 = 4;
 
-/// Bytes for messages that wait for clients: those configured, or else a part of the memory.
+/// Returns the memory budget for queued messages in bytes: `configured`, or a fraction of the available memory if that
+/// is 0.
 pub(crate) fn for_queues(configured: u64) -> usize {
     let bytes = match configured {
         0 => {
@@ -22,7 +23,7 @@ pub(crate) fn for_queues(configured: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// In bytes; `None` for no limit.
+/// Parses a cgroup limit file or `/proc/meminfo` into bytes. Returns `None` if there is no limit.
 fn parse_limit(text: &str) -> Option<u64> {
     let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
     match total {

@@ -1,11 +1,12 @@
-//! One node, from the first listener to the last sync: the order of starting and of stopping.
+//! Starts and stops a node. Start-up proceeds in this order:
 //!
-//! 1. The data directory is locked. Gateway and mesh listen, and answer probes and hellos.
-//! 2. The node learns who it is, and introduces itself to the others.
-//! 3. The parts are built (`parts.rs`) and handed to gateway and mesh, which refuse everything else until then.
-//! 4. Serving terms follow one another.
+//! 1. The node locks the data directory. The gateway and the mesh start listening and respond to probes and hellos.
+//! 2. The node determines its identity and checks that the other members accept it.
+//! 3. The node builds its components (`parts.rs`) and passes them to the gateway and the mesh, which reject all other
+//!    requests until then.
+//! 4. The node runs one serving term after another.
 //!
-//! Stopping goes the other way, clients first.
+//! Shutdown runs in reverse order and disconnects the clients first.
 
 use crate::{
     access::{accounts, authenticators::Authenticators},
@@ -47,7 +48,7 @@ use std::{
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How often a node whose disk was full looks for room.
+/// How often a node whose disk was full checks for free space.
 const ROOM_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A running node.
@@ -55,7 +56,7 @@ pub struct Node {
     gateway: Gateway,
     mesh: Arc<Mesh>,
     parts: Arc<OnceLock<Parts>>,
-    /// Said to readers of streams: go to another node.
+    /// Set to true at shutdown, which tells event stream readers to switch to another node.
     leaving: Arc<watch::Sender<bool>>,
     stop: CancellationToken,
     run: JoinSet<Result<(), StartError>>,
@@ -63,16 +64,16 @@ pub struct Node {
     _mesh_certificates: Option<FileWatch>,
 }
 
-/// Why a node has stopped in order.
+/// The reason for a clean shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stopped {
-    /// It was told to, or it has left the cluster.
+    /// A shutdown was requested, or the node has left the cluster.
     ForGood,
-    /// Its disk was full, and has room again. Only a new process can use the store.
+    /// The disk was full and has free space again. The process must restart to reopen the store.
     ForRestart,
 }
 
-/// What there is before the node knows who it is.
+/// The resources that exist before the node has determined its identity.
 struct Startup {
     config: Config,
     directory: DataDirectory,
@@ -87,16 +88,15 @@ struct Startup {
 }
 
 impl Node {
-    /// Opens the data directory and the listeners that answer from the first moment on; everything else follows in
-    /// the background.
+    /// Opens the data directory and the HTTP and mesh listeners. The rest of the start-up runs in the background.
     ///
     /// # Errors
-    /// When the configuration contradicts itself, the directory cannot be used, or a listener cannot be opened.
+    /// Fails if the configuration is invalid, the data directory is unusable, or a listener cannot be opened.
     pub fn start(config: Config, log: Log) -> BoxFuture<'static, Result<Node, StartError>> {
         Box::pin(async move { Node::start_with(config, log, Vec::new()).await })
     }
 
-    /// The same with more methods of enhanced authentication than the configuration names.
+    /// Starts a node that offers the enhanced authentication `methods` in addition to the configured ones.
     pub(crate) async fn start_with(
         config: Config,
         log: Log,
@@ -104,13 +104,14 @@ impl Node {
     ) -> Result<Node, StartError> {
         config.validate()?;
         let metrics = metrics_text::renderer();
-        // What is wrong in the settings ends the start before the node becomes a member.
+        // Invalid settings must fail the start before the node becomes a member.
         settings::lease_terms(&config)?;
         let directory = DataDirectory::open(&config.node.data_dir)?;
         let mut authenticators = Authenticators::of(&config.auth)?;
         let key_sets = std::mem::take(&mut authenticators.fetched);
         let certificates = settings::certificates(&config)?;
-        // They open only with the first lease, when the node is a member already.
+        // Check the MQTT addresses now: those listeners open only with the first lease, when the node is already a
+        // member.
         MqttListeners::check_addresses(&settings::listeners(&config, None))
             .map_err(|error| StartError::Listen(error.to_string()))?;
 
@@ -152,16 +153,17 @@ impl Node {
         Ok(Node { gateway, mesh, parts, leaving, stop, run, upkeep, _mesh_certificates: mesh_certificates })
     }
 
-    /// Where the HTTP listeners are.
+    /// Returns the bound addresses of the HTTP listeners.
     #[must_use]
     pub fn addresses(&self) -> Addresses {
         self.gateway.addresses()
     }
 
-    /// Runs until `shutdown` completes, the node fails, or its full disk has room again; then drains and stops everything in order.
+    /// Runs until `shutdown` completes, the node fails, or a full disk has free space again. Then drains the node and
+    /// shuts it down.
     ///
     /// # Errors
-    /// When the node could not join its cluster, or its groups could not start.
+    /// Fails if the node cannot join its cluster, cannot start its groups, or must stop serving.
     pub async fn run_until_stopped(mut self, shutdown: impl Future<Output = ()>) -> Result<Stopped, StartError> {
         let (stopped, ended) = tokio::select! {
             () = shutdown => (Stopped::ForGood, None),
@@ -192,7 +194,7 @@ async fn room_again(parts: &OnceLock<Parts>) {
             break;
         }
     }
-    tracing::info!("the disk has room again: the node restarts");
+    tracing::info!("the disk has room again; restarting the node");
 }
 
 impl Startup {
@@ -203,7 +205,7 @@ impl Startup {
         stop: CancellationToken,
     ) -> Result<(), StartError> {
         let (me, founding) = self.identity(&stop).await?;
-        tracing::info!(node = %me, cluster = %founding.cluster_id, "member of the cluster");
+        tracing::info!(node = %me, cluster = %founding.cluster_id, "starting as a cluster member");
         let store = Arc::new(Store::open(&self.directory, settings::store(&self.config))?);
         let introducing = self.introducing(me, &founding, &store)?;
         tokio::select! {
@@ -211,7 +213,8 @@ impl Startup {
             () = stop.cancelled() => return Err(StartError::Stopped),
             introduced = introducing.introduce() => introduced.map_err(ServeError::Objected)?,
         }
-        // Only now, or a directory that was rolled back would pass for a current one after enough refused starts.
+        // Count the start only after it is accepted. Otherwise enough rejected starts would make a rolled-back
+        // directory look current.
         self.directory.count_start()?;
         self.mesh.identify(me, founding.cluster_id.clone());
         let peers = founding.members.iter().filter(|member| member.id != me);
@@ -250,7 +253,7 @@ impl Startup {
         result
     }
 
-    /// Serves until the node stops, or learns that its state is not that of its cluster.
+    /// Serves until the node stops, or detects a diverged log or a second cluster with the same name.
     async fn serve_while_trusted(
         &self,
         parts: &Parts,
@@ -265,9 +268,10 @@ impl Startup {
             group = groups.until_diverged() => StartError::Diverged(group),
             error = self.second_cluster.until_dialled(founding, groups) => error,
         };
-        tracing::error!(%error, "this node stops serving");
+        tracing::error!(%error, "fatal error; this node is disconnecting its clients and stopping");
         groups.stop_answering();
-        // At once, not in the waves of a drain: other nodes may already report these clients offline.
+        // Close all connections immediately, not in drain batches: other nodes may already report these clients
+        // offline.
         parts.member.broker.drainer.close_all(DisconnectReason::NodeLost);
         stop.cancel();
         serving.await.and(Err(error))
@@ -289,7 +293,7 @@ impl Startup {
         Ok(Serving { member, others: &others, leaving: &self.leaving }.run(&mut listeners, stop).await?)
     }
 
-    /// Starts what runs whether or not clients are served.
+    /// Starts the tasks that run whether or not the node serves clients.
     fn spawn_duties(&self, parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
         let Member { replication, broker, .. } = &*parts.member;
         parts.member.spawn_duties(tasks, stop);
@@ -317,7 +321,7 @@ impl Startup {
         tasks.spawn(async move { forwarder.compare_now_and_then(COMPARE_EVERY, stop).await });
     }
 
-    /// Who this process is, and whom to notify.
+    /// Builds this process's rejoin request and collects the addresses to send it to.
     fn introducing(&self, me: NodeId, founding: &Founding, store: &Arc<Store>) -> Result<Introducing, StartError> {
         let directory = DirectoryId(self.directory.id().0);
         let process = Process::new(rand::random(), &self.directory.place()?, self.directory.next_start()?);
@@ -329,12 +333,12 @@ impl Startup {
         Ok(Introducing { mesh: Arc::clone(&self.mesh), addresses, introduction, store: Arc::downgrade(store) })
     }
 
-    /// What this node says of itself, before it belongs to a cluster.
+    /// Returns this node's hello without cluster information.
     fn hello(&self) -> Hello {
         settings::hello(&self.config, DirectoryId(self.directory.id().0))
     }
 
-    /// Who this node is: from its directory, or by forming or joining the cluster.
+    /// Reads this node's identity from the data directory, or obtains one by bootstrapping or joining a cluster.
     async fn identity(&self, stop: &CancellationToken) -> Result<(NodeId, Founding), StartError> {
         let mine = self.hello();
         if let Some(identity) = self.directory.identity() {
@@ -342,8 +346,8 @@ impl Startup {
                 payload::decode(&identity.founding).map_err(|e| StartError::Internal(e.to_string()))?;
             if founding.name != self.config.cluster.name {
                 return Err(StartError::Formation(format!(
-                    "the data directory belongs to cluster {:?}, the configuration says {:?}; set `name` in [cluster] \
-                     or give this node another `data_dir`",
+                    "the data directory belongs to cluster {:?}, but the configured cluster name is {:?}; \
+                     correct `name` in [cluster] or give this node another `data_dir`",
                     founding.name, self.config.cluster.name
                 )));
             }
@@ -366,7 +370,7 @@ impl Startup {
         Ok((me, founding))
     }
 
-    /// From now on newcomers hear of the cluster; never again that this node is empty.
+    /// Adds the cluster to this node's hello, so that other nodes no longer see this node as empty.
     fn greet(&self, mine: Hello, founding: &Founding) -> Result<(), StartError> {
         let known = |m: &FoundingMember| KnownMember { id: m.id, name: m.name.clone(), directory: m.directory };
         let formed = FormedCluster {

@@ -1,4 +1,5 @@
-//! The parts of a member, built from the bottom up. Each is complete when it is built.
+//! Builds the components of a cluster member in dependency order. Each is fully initialized when its constructor
+//! returns.
 
 use crate::{
     access::{
@@ -28,7 +29,7 @@ use rollcall_storage::{DataDirectory, Store};
 use std::sync::Arc;
 use tokio::{sync::watch, task::JoinSet};
 
-/// What there is before the parts: the node knows its cluster, and the others have no objection.
+/// The inputs for building the components, available once the node knows its cluster and no member has rejected it.
 pub(crate) struct Joined<'a> {
     pub(crate) config: &'a Config,
     pub(crate) founding: &'a Founding,
@@ -37,11 +38,11 @@ pub(crate) struct Joined<'a> {
     pub(crate) directory: &'a DataDirectory,
     pub(crate) store: Arc<Store>,
     pub(crate) authenticators: Authenticators,
-    /// Methods of enhanced authentication beside those of the configuration.
+    /// Enhanced authentication methods in addition to the configured ones.
     pub(crate) methods: Vec<Arc<dyn EnhancedAuthenticator>>,
 }
 
-/// Everything that a member runs.
+/// The components that a cluster member runs.
 pub(crate) struct Parts {
     pub(crate) store: Arc<Store>,
     pub(crate) member: Arc<Member>,
@@ -55,7 +56,7 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// The task that publishes certificate events goes into `upkeep`.
+    /// Builds the components and spawns the task that publishes certificate events in `upkeep`.
     pub(crate) async fn build(joined: Joined<'_>, upkeep: &mut JoinSet<()>) -> Result<Parts, StartError> {
         let Joined { config, founding, introduction, mesh, directory, store, authenticators, methods } = joined;
         let (me, member) = (introduction.node, settings::member(config, introduction)?);
@@ -121,7 +122,7 @@ impl Parts {
         })
     }
 
-    /// The parts as the HTTP gateway asks them.
+    /// Returns the components that the HTTP gateway depends on.
     pub(crate) fn for_gateway(
         &self,
         config: &Config,
@@ -150,7 +151,7 @@ impl Parts {
         }
     }
 
-    /// Stops the parts, from the top down. The clients have left before.
+    /// Stops the components in reverse dependency order. The clients must already be disconnected.
     pub(crate) async fn shutdown(&self) {
         self.member.replication.hand_leadership_over().await;
         self.forwarder.shutdown().await;

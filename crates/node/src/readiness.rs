@@ -1,21 +1,21 @@
-//! Ready means: joined, caught up, lease valid, storage sound, no invariant violated.
+//! Reports whether the node is ready: it has joined and caught up, its lease is valid, its storage is healthy, and no
+//! invariant is violated.
 
 use crate::parts::Parts;
 use rollcall_contracts::{LogLevel, Readiness, ReadinessReport};
 use std::sync::{Arc, OnceLock};
 
-/// Why the process around the node is not well, if it is not.
+/// A callback that returns the reason why the process is unhealthy, or `None` if it is healthy.
 pub type Complaint = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
-/// The program's log, as far as a node has to do with it.
+/// The node's interface to the process's logging.
 pub struct Log {
-    /// What `/readyz` has to say of it.
+    /// Reports logging problems for `/readyz`.
     pub complaint: Complaint,
-    /// What is logged.
+    /// Reads and changes the log level.
     pub level: Arc<dyn LogLevel>,
 }
 
-/// [`Readiness`] of this node.
 pub(crate) struct NodeReadiness {
     pub(crate) complaint: Complaint,
     pub(crate) parts: Arc<OnceLock<Parts>>,

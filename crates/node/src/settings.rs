@@ -1,4 +1,4 @@
-//! From the configuration to what each part is started with.
+//! Converts the node's configuration into the settings of each component.
 
 use crate::{
     config::{Authenticator, BindClientId, Config, ListenerTls, PolicyEffect, Profile, SharedStrategy},
@@ -25,27 +25,27 @@ use rollcall_tls::{CertificateFiles, Certificates};
 use rollcall_types::{InboxGroup, NodeName};
 use std::{fs, net::SocketAddr, num::NonZeroU16, path::Path, sync::Arc, time::Duration};
 
-/// Longest time for clients to leave when the node stops.
+/// Maximum time to disconnect the clients when the node stops.
 const DRAIN_BUDGET: Duration = Duration::from_secs(10);
 
-/// The keep-alive that outside suites expect the server to ask for.
+/// The Server Keep Alive that third-party conformance suites expect.
 const CONFORMANCE_KEEP_ALIVE_S: u16 = 60;
-/// The Receive Maximum that outside suites can overrun.
+/// A Receive Maximum that is low enough for conformance suites to exceed.
 const CONFORMANCE_RECEIVE_MAXIMUM: u16 = 100;
-/// The largest packet that outside suites can overrun.
+/// A packet size limit that is low enough for conformance suites to exceed.
 const CONFORMANCE_PACKET_BYTES_MAX: u32 = 65_000;
-/// The topic aliases of a client that outside suites can overrun.
+/// A Topic Alias Maximum that is low enough for conformance suites to exceed.
 const CONFORMANCE_TOPIC_ALIAS_MAXIMUM: u16 = 10;
-/// The filter that outside suites expect to be refused.
+/// The topic filter that conformance suites expect the server to reject.
 const CONFORMANCE_REFUSED_FILTER: &str = "test/nosubscribe";
 
-/// The lease and what follows from it.
+/// Returns the lease duration and the timings derived from it.
 pub(crate) fn lease_terms(config: &Config) -> Result<LeaseTerms, StartError> {
     let ms = u32::try_from(config.cluster.lease_ms).unwrap_or(u32::MAX);
     LeaseTerms::new(ms).map_err(|e| StartError::Formation(e.to_string()))
 }
 
-/// Whether clients may prove passwords by SCRAM-SHA-256.
+/// Returns true if SCRAM-SHA-256 authentication is enabled.
 pub(crate) fn offers_scram(config: &Config) -> bool {
     config.auth.authenticators.contains(&Authenticator::Scram)
 }
@@ -54,8 +54,8 @@ pub(crate) fn allow_by_default(config: &Config) -> bool {
     config.auth.policy_default_effect == PolicyEffect::Allow
 }
 
-/// This node's part of the instance's limits: until grants exist, an equal one among the nodes expected. [`share`]
-/// says how it shrinks where there are more.
+/// Returns the admission settings. Until the first grant, the cluster-wide rates are divided equally among the expected
+/// nodes. [`share`] computes the share for a larger cluster.
 pub(crate) fn admission(config: &Config) -> AdmissionConfig {
     let nodes = config.cluster.expect_nodes.max(1);
     let limits = config.limits.effective();
@@ -79,14 +79,14 @@ pub(crate) fn admission(config: &Config) -> AdmissionConfig {
     }
 }
 
-/// An equal part of a limit of the instance among so many members, or among the nodes expected where those are more.
-/// Where the limit does not suffice for a whole unit each, nothing may be admitted.
+/// Divides a cluster-wide limit equally among `members` or the expected nodes, whichever is larger. If that leaves less
+/// than one unit per node, the share admits nothing.
 fn share(limit: u32, config: &Config, members: u32) -> Share {
     let part = rollcall_quota::node_share(limit, config.cluster.expect_nodes.max(members));
     if limit > 0 && part == 0 { Share::NoGrant } else { Share::of_limit(part) }
 }
 
-/// The instance's rates; 0: no limit.
+/// Returns the cluster-wide rate limits. 0 means unlimited.
 pub(crate) fn instance_rates(config: &Config) -> OfRates<u32> {
     let limits = config.limits.effective();
     InstanceRate::ALL.map(|rate| match rate {
@@ -98,12 +98,12 @@ pub(crate) fn instance_rates(config: &Config) -> OfRates<u32> {
     })
 }
 
-/// An even part of each among so many members.
+/// Divides each rate limit equally among `members` or the expected nodes, whichever is larger.
 pub(crate) fn even_rates(config: &Config, members: u32) -> OfRates<Share> {
     instance_rates(config).map(|limit| share(limit, config, members))
 }
 
-/// What the instance may have at a time; 0: no limit.
+/// Returns the cluster-wide limits on connections and subscriptions. 0 means unlimited.
 pub(crate) fn level_limits(config: &Config) -> OfCapacities<u32> {
     let limits = config.limits.effective();
     CapacityLimit::ALL.map(|level| match level {
@@ -112,12 +112,12 @@ pub(crate) fn level_limits(config: &Config) -> OfCapacities<u32> {
     })
 }
 
-/// An even part of each among so many members, or among the nodes expected where those are more.
+/// Divides the connection and subscription limits equally among `members` or the expected nodes, whichever is larger.
 pub(crate) fn even_levels(config: &Config, members: u32) -> OfCapacities<u32> {
     level_limits(config).map(|limit| rollcall_quota::node_share(limit, config.cluster.expect_nodes.max(members)))
 }
 
-/// The certificates of all listeners over TLS; `None` when there is no such listener.
+/// Loads the certificates of the TLS listeners. Returns `None` if no listener uses TLS.
 pub(crate) fn certificates(config: &Config) -> Result<Option<Arc<Certificates>>, StartError> {
     let listeners = &config.listeners;
     if [listeners.mqtts, listeners.wss, listeners.https].iter().all(Option::is_none) && !listeners.admin_tls {
@@ -148,13 +148,13 @@ pub(crate) fn gateway(config: &Config, certificates: Option<Arc<Certificates>>) 
         waits_max: config.limits.long_polls as usize,
         publish: publish_limits(config),
         keep_alive_max_s: client_limits(config).keep_alive_max_s,
-        // The configuration was checked.
+        // Validation has already rejected invalid entries.
         proxies: config.listeners.trusted_proxies.iter().filter_map(|proxy| Network::parse(proxy).ok()).collect(),
         ..GatewayConfig::default()
     }
 }
 
-/// What MQTT clients are held to. Where payloads have no limit of their own, that of a packet holds.
+/// Returns the MQTT publish limits for the HTTP gateway. Without a payload limit, the packet size limit applies.
 fn publish_limits(config: &Config) -> PublishLimits {
     let limits = client_limits(config);
     let payload = match limits.payload_bytes_max {
@@ -208,7 +208,7 @@ pub(crate) fn broker(config: &Config) -> BrokerConfig {
     }
 }
 
-/// How members of shared subscriptions are chosen, by the publisher's node and by the member's.
+/// Returns the shared subscription strategy, which both the publisher's node and the subscriber's node use.
 pub(crate) fn shared_strategy(config: &Config) -> Strategy {
     match config.broker.shared_strategy {
         SharedStrategy::RoundRobin => Strategy::RoundRobin,
@@ -217,19 +217,19 @@ pub(crate) fn shared_strategy(config: &Config) -> Strategy {
     }
 }
 
-/// A bound, or none for 0.
+/// Maps 0, which means unlimited, to `usize::MAX`.
 fn bound(most: u32) -> usize {
     if most == 0 { usize::MAX } else { most as usize }
 }
 
-/// Each partition's part of the bounds of retained messages. All nodes of a cluster should be given the same; what
-/// counts is what a partition's leader has.
+/// Returns each partition's share of the retained message limits. The partition leader's values apply, so all nodes
+/// should have the same configuration.
 pub(crate) fn retained(config: &Config, partitions: u16) -> RetainedLimits {
     let part = |limit: u32| u64::from(limit).div_ceil(u64::from(partitions.max(1)));
     RetainedLimits { messages: part(config.limits.retained_messages), bytes: part(config.limits.retained_bytes) }
 }
 
-/// What one inbox group keeps. Here, too, its leader's settings count.
+/// Returns the limits of one inbox group. The group leader's values apply.
 fn inboxes(config: &Config, partitions: u16) -> InboxLimits {
     let (limits, groups) = (&config.limits, InboxGroup::all(partitions.max(1)).count() as u64);
     let or_unbounded = |most: u64| if most == 0 { u64::MAX } else { most };
@@ -244,7 +244,7 @@ fn client_limits(config: &Config) -> Limits {
     let limits = &config.limits;
     let conformance = config.node.profile == Profile::Conformance;
     let defaults = Limits::default();
-    // Where there is no bound of ours, something else is one.
+    // A limit of 0 falls back to the maximum that the protocol or the mesh supports.
     let or_most = |limit, most| if limit == 0 { most } else { limit };
     let packet_bytes_max = or_most(limits.packet_bytes_max, PACKET_BYTES_MAX);
     Limits {
@@ -290,9 +290,11 @@ pub(crate) fn listeners(config: &Config, certificates: Option<Arc<Certificates>>
     }
 }
 
-/// Threads for the connections of MQTT clients: one for each core. A connection stays on one of them, so a node with fewer
-/// would leave cores idle while its clients wait. Outside test suites take it for granted that packets of two clients are
-/// looked at in the order they were sent in, which one thread alone does.
+/// Returns the number of threads for MQTT connections: one per core, because a connection stays on its thread and fewer
+/// threads would leave cores idle.
+///
+/// The conformance profile uses one thread, because test suites assume that packets from different clients are
+/// processed in the order sent.
 fn mqtt_threads(profile: Profile) -> usize {
     if profile == Profile::Conformance { 1 } else { std::thread::available_parallelism().map_or(1, usize::from) }
 }
@@ -301,7 +303,7 @@ pub(crate) fn store(_config: &Config) -> StoreConfig {
     StoreConfig::default()
 }
 
-/// What this node says of itself to its seeds.
+/// Builds the hello that describes this node to its seeds.
 pub(crate) fn hello(config: &Config, directory: DirectoryId) -> Hello {
     Hello {
         name: NodeName(config.node.name.clone()),

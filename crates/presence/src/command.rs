@@ -1,35 +1,32 @@
-//! What enters the replicated log of a partition. Stored: variants and fields are only ever added at the end, under a
-//! new format version.
+//! The commands in a partition's Raft log. These types are persisted: add variants and fields only at the end, and only
+//! with a new format version.
 
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, Incarnation, NodeId, OperationNumber, Owner, Protocol, Will,
 };
 use serde::{Deserialize, Serialize};
 
-/// One log entry: the leader's own housekeeping, which is applied first, and the batches of any number of nodes.
+/// One log entry: the leader's maintenance steps, which are applied first, and batches from any number of nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartitionCommand {
-    /// Cluster time of the proposal. Apply uses the greater of this and the last applied time.
+    /// Cluster time of the proposal. The state machine uses the later of this and the last applied time.
     pub at: ClusterTime,
-    /// Operations of nodes, each batch numbered.
     pub batches: Vec<Batch>,
-    /// Steps of the leader, not numbered: each is idempotent.
+    /// The leader's maintenance steps. They are idempotent, so they need no sequence numbers.
     pub housekeeping: Vec<Housekeeping>,
 }
 
-/// Consecutive operations of one incarnation on this partition, applied strictly in order of their numbers.
+/// Consecutive operations that one incarnation sends to this partition. They are applied strictly in sequence order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Batch {
-    /// Whose operations these are.
     pub owner: Owner,
-    /// Number of the first; the others follow without a gap.
+    /// Sequence number of the first operation. The others are numbered consecutively.
     pub first: OperationNumber,
-    /// The operations.
     pub operations: Vec<Operation>,
 }
 
 impl PartitionCommand {
-    /// The oldest format version that can say it.
+    /// Returns the oldest format version that can encode this command.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         let batches = self.batches.iter().map(Batch::format_version);
@@ -38,63 +35,48 @@ impl PartitionCommand {
 }
 
 impl Batch {
-    /// The oldest format version that can say it.
+    /// Returns the oldest format version that can encode this batch.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         self.operations.iter().map(Operation::format_version).max().unwrap_or(1)
     }
 }
 
-/// One numbered operation.
+/// An operation that a node proposes for one client.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Operation {
-    /// A connection of the batch's owner takes the client id.
+    /// Claims the client id for a connection on the batch's owner.
     Claim(Box<ClaimDetails>),
-    /// The connection of that epoch has ended. An epoch that is not current changes nothing.
-    Release {
-        /// The client.
-        client_id: ClientId,
-        /// Epoch of the claim that ends.
-        epoch: Epoch,
-        /// Why it ended.
-        reason: DisconnectReason,
-    },
-    /// An operator ends the client's connection, whoever owns it.
+    /// Reports that the connection with this epoch has ended. Has no effect if the epoch is not current.
+    Release { client_id: ClientId, epoch: Epoch, reason: DisconnectReason },
+    /// Ends the client's connection at an operator's request, regardless of which node owns it.
     Kick {
-        /// The client.
         client_id: ClientId,
-        /// Only if this is the current epoch; `None` for whichever is current.
+        /// Kicks the client only if this epoch is current. `None` kicks any current connection.
         epoch: Option<Epoch>,
     },
-    /// The connection of that epoch, which is the batch's owner's, has another keep-alive. An epoch that is not current
-    /// changes nothing. Since format version 2.
-    ChangeKeepAlive {
-        /// The client.
-        client_id: ClientId,
-        /// Epoch of its claim.
-        epoch: Epoch,
-        /// In force from now on, in seconds.
-        keep_alive_s: u16,
-    },
-    /// As [`Operation::Claim`], and where accounts are bound, the session of another account is guarded for as long as it
-    /// is kept, not only while it has a connection. Since format version 3.
+    /// Changes the keep-alive of a connection that the batch's owner holds. Has no effect if the epoch is not current.
+    /// Since format version 2.
+    ChangeKeepAlive { client_id: ClientId, epoch: Epoch, keep_alive_s: u16 },
+    /// Like [`Operation::Claim`], but if `bind_account` is set, another user's session is also protected while its
+    /// client is offline. Since format version 3.
     GuardedClaim(Box<ClaimDetails>),
-    /// The session served under that epoch is kept for another time after its connection's end than the claim said, whoever
-    /// owned it. Where the epoch is not the last one, or the session is over, nothing changes. Since format version 3.
+    /// Changes the session expiry that the claim with this epoch specified. Any node may propose it. Has no effect if
+    /// the epoch is not the latest or the session has expired. Since format version 3.
     ChangeSessionExpiry {
-        /// The client.
         client_id: ClientId,
-        /// Epoch of its last claim.
         epoch: Epoch,
-        /// Session expiry in seconds after the connection's end; 0: the session is over, or will be with its connection.
+        /// Session expiry in seconds after the disconnect. With 0 the session ends with its connection, or now if the
+        /// client is offline.
         session_expiry_s: u32,
     },
-    /// As [`Operation::GuardedClaim`], and the outcome tells which session the connection has. Since format version 6.
+    /// Like [`Operation::GuardedClaim`], but the outcome also identifies the connection's session. Since format version
+    /// 6.
     SessionClaim(Box<ClaimDetails>),
 }
 
 impl Operation {
-    /// The oldest format version that can say it.
+    /// Returns the oldest format version that can encode this operation.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
@@ -106,68 +88,58 @@ impl Operation {
     }
 }
 
-/// The facts of a connection that a claim records.
+/// The connection details that a claim records.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClaimDetails {
-    /// The client.
     pub client_id: ClientId,
-    /// The account; empty for an anonymous client.
+    /// Empty for an anonymous client.
     pub username: String,
-    /// Protocol version.
     pub protocol: Protocol,
     /// Clean start (v5) or clean session (v3).
     pub clean_start: bool,
-    /// Keep-alive in force, in seconds; 0 = off.
+    /// Effective keep-alive in seconds; 0 disables it.
     pub keep_alive_s: u16,
-    /// Session expiry in seconds after the connection's end; 0 ends with it, `u32::MAX` never.
+    /// Session expiry in seconds after the disconnect. With 0 the session ends with the connection; with `u32::MAX` it
+    /// never expires.
     pub session_expiry_s: u32,
     /// `address:port` of the client.
     pub peer: String,
-    /// Refuse to displace a connection of another account, and the session it left, where that is guarded
-    /// ([`Operation::GuardedClaim`]).
+    /// Rejects the claim if another user's connection holds the client id. With [`Operation::GuardedClaim`], another
+    /// user's stored session also causes a rejection.
     pub bind_account: bool,
-    /// The will, if any.
     pub will: Option<Will>,
 }
 
-/// A step of the partition's leader.
+/// A maintenance step that the partition's leader proposes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Housekeeping {
-    /// All incarnations of the node up to this one are dead: their claims do not count.
-    Fence {
-        /// The node.
-        node: NodeId,
-        /// The highest dead incarnation.
-        up_to: Incarnation,
-    },
-    /// Fire wills that are due at the command's time, at most `limit` of them. Wills of clients lost with a node wait
-    /// for this step even without a delay, so that the feed takes them in portions.
-    FireWills {
-        /// Most wills fired by this step.
-        limit: u32,
-    },
-    /// Forget offline records whose time and session are over and which owe no will. Goes on where the last step
-    /// stopped.
+    /// Declares all incarnations of the node up to and including `up_to` dead, which invalidates their claims.
+    Fence { node: NodeId, up_to: Incarnation },
+    /// Fires up to `limit` wills that are due at the command's time. Wills of clients on a failed node wait for this
+    /// step even if they have no delay, so that they enter the feed in batches.
+    FireWills { limit: u32 },
+    /// Deletes offline records whose retention period and session have both expired and that have no pending will.
+    /// Resumes where the previous step stopped.
     Forget {
-        /// Offline records older than this many milliseconds are forgotten.
+        /// Retention period of offline records, in milliseconds.
         keep_ms: u64,
-        /// Most records looked at by this step.
+        /// Maximum number of records that this step scans.
         limit: u32,
     },
-    /// The feed keeps so many entries from now on. Since format version 3.
+    /// Sets the maximum number of entries in the feed. Since format version 3.
     BoundFeed {
         /// See [`crate::PartitionLimits::feed_entries_max`].
         entries_max: u32,
     },
-    /// Real time is so far ahead of cluster time from now on. Since format version 5.
+    /// Sets the offset from cluster time to real (wall-clock) time. Since format version 5.
     RealTime {
-        /// Milliseconds.
+        /// Real time minus cluster time, in milliseconds.
         ahead_ms: i64,
     },
 }
 
 impl Housekeeping {
-    /// The oldest format version that can say it.
+    /// Returns the oldest format version that can encode this step.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {

@@ -1,15 +1,13 @@
-//! The facts of one connection, as its claim gave them: one copy, shared by the client's record and by the entries of
-//! the feed that refer to the connection. Packed into one piece of memory, since there is one for each client on record and
-//! for each connection in the feed.
-//!
-//! What does not belong here: whether the connection lasts, and how it ended.
+//! The connection details that a claim recorded. The client's record and the connection's feed entries share one copy.
+//! The fields are packed into a single allocation, because there is one value per client record and per connection in
+//! the feed.
 
 use crate::{ClaimDetails, PartitionState};
 use rollcall_types::{ClusterTime, Epoch, Protocol};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-/// Places of the fixed part; the user name and the address follow it.
+/// Byte offsets of the fixed-size fields. The user name and the peer address follow them.
 const CONNECTED_AT: usize = 0;
 const PREV_EPOCH: usize = 8;
 const SESSION_EXPIRY: usize = 16;
@@ -19,35 +17,34 @@ const PROTOCOL: usize = 26;
 const CLEAN_START: usize = 27;
 const TEXTS: usize = 28;
 
-/// What a claim says of its connection, and what it followed. A clone is the same piece of memory.
+/// The details of one connection and the epoch of the previous claim. Clones share the allocation.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "UnpackedFacts", into = "UnpackedFacts")]
 pub struct ConnectionFacts(Arc<[u8]>);
 
-/// The same, field by field. Stored and sent: fields are only ever added at the end, under a new format version.
+/// [`ConnectionFacts`] as separate fields. This form is persisted and sent between nodes: add fields only at the end,
+/// and only with a new format version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UnpackedFacts {
     /// Cluster time of the claim.
     pub connected_at: ClusterTime,
-    /// Epoch of the client's claim before this one; `None` where none was on record. Whoever knows of no epoch between
-    /// has missed no connection, and whoever does not know this one has.
+    /// Epoch of the client's previous claim, or `None` if the client had no record. A feed consumer compares it with
+    /// the last epoch it saw to detect missed connections.
     pub prev_epoch: Option<Epoch>,
-    /// The account; empty for an anonymous client.
+    /// Empty for an anonymous client.
     pub username: Box<str>,
     /// `address:port` of the client.
     pub peer: Box<str>,
-    /// Session expiry in seconds after the connection's end; [`crate::SESSION_NEVER_EXPIRES_S`] = never.
+    /// Session expiry in seconds after the disconnect, or [`crate::SESSION_NEVER_EXPIRES_S`].
     pub session_expiry_s: u32,
-    /// Keep-alive in force, in seconds; 0 = off.
+    /// Effective keep-alive in seconds; 0 disables it.
     pub keep_alive_s: u16,
-    /// Protocol version.
     pub protocol: Protocol,
-    /// Whether the connection asked for a clean start.
     pub clean_start: bool,
 }
 
 impl ConnectionFacts {
-    /// The facts of a claim made at `at` by a client whose last claim on record had this epoch.
+    /// Packs the details of a claim made at `at`. `prev_epoch` is the epoch of the client's previous claim.
     pub(crate) fn of(details: &ClaimDetails, at: ClusterTime, prev_epoch: Option<Epoch>) -> ConnectionFacts {
         pack(
             (at, prev_epoch),
@@ -56,44 +53,37 @@ impl ConnectionFacts {
         )
     }
 
-    /// See [`UnpackedFacts::connected_at`].
     #[must_use]
     pub fn connected_at(&self) -> ClusterTime {
         ClusterTime(u64::from_le_bytes(self.at(CONNECTED_AT)))
     }
 
-    /// See [`UnpackedFacts::prev_epoch`].
     #[must_use]
     pub fn prev_epoch(&self) -> Option<Epoch> {
-        // The first claim of all has epoch 1.
+        // Epochs start at 1, so 0 encodes `None`.
         Some(Epoch(u64::from_le_bytes(self.at(PREV_EPOCH)))).filter(|epoch| epoch.0 > 0)
     }
 
-    /// See [`UnpackedFacts::username`].
     #[must_use]
     pub fn username(&self) -> &str {
         self.text(TEXTS, self.peer_begins())
     }
 
-    /// See [`UnpackedFacts::peer`].
     #[must_use]
     pub fn peer(&self) -> &str {
         self.text(self.peer_begins(), self.0.len())
     }
 
-    /// See [`UnpackedFacts::session_expiry_s`].
     #[must_use]
     pub fn session_expiry_s(&self) -> u32 {
         u32::from_le_bytes(self.at(SESSION_EXPIRY))
     }
 
-    /// See [`UnpackedFacts::keep_alive_s`].
     #[must_use]
     pub fn keep_alive_s(&self) -> u16 {
         u16::from_le_bytes(self.at(KEEP_ALIVE))
     }
 
-    /// See [`UnpackedFacts::protocol`].
     #[must_use]
     pub fn protocol(&self) -> Protocol {
         match self.at::<1>(PROTOCOL) {
@@ -103,18 +93,17 @@ impl ConnectionFacts {
         }
     }
 
-    /// See [`UnpackedFacts::clean_start`].
     #[must_use]
     pub fn clean_start(&self) -> bool {
         self.at(CLEAN_START) == [1]
     }
 
-    /// Another keep-alive from now on, here and in no clone made before.
+    /// Changes the keep-alive in this value only. Existing clones keep the old one.
     pub(crate) fn change_keep_alive(&mut self, keep_alive_s: u16) {
         self.change(KEEP_ALIVE, keep_alive_s.to_le_bytes());
     }
 
-    /// The same of the session expiry.
+    /// Changes the session expiry in this value only. Existing clones keep the old one.
     pub(crate) fn change_session_expiry(&mut self, session_expiry_s: u32) {
         self.change(SESSION_EXPIRY, session_expiry_s.to_le_bytes());
     }
@@ -129,7 +118,7 @@ impl ConnectionFacts {
         TEXTS.saturating_add(usize::try_from(u32::from_le_bytes(self.at(USERNAME_BYTES))).unwrap_or(usize::MAX))
     }
 
-    /// The bytes of a field. They are there: only [`pack`] makes a value.
+    /// Returns the bytes of a fixed-size field. The offset is always in range, because only [`pack`] creates values.
     fn at<const N: usize>(&self, place: usize) -> [u8; N] {
         self.0.get(place..place + N).and_then(|bytes| bytes.try_into().ok()).unwrap_or([0; N])
     }
@@ -188,8 +177,8 @@ impl fmt::Debug for ConnectionFacts {
 }
 
 impl PartitionState {
-    /// Makes the record and the entries of one connection share one copy of its facts again, which their bytes do not:
-    /// for a state that was just decoded.
+    /// Makes each connection's record and feed entries share one [`ConnectionFacts`] allocation. Call this after
+    /// deserializing, which creates separate copies.
     #[must_use]
     pub fn sharing_facts(mut self) -> PartitionState {
         let mut known: BTreeMap<Epoch, ConnectionFacts> = BTreeMap::new();
@@ -201,7 +190,7 @@ impl PartitionState {
                 Some(record) => &record.facts,
                 None => known.entry(entry.epoch).or_insert_with(|| own.clone()),
             };
-            // Only where they are the same: a record's facts may have changed since the entry was made.
+            // Share only equal values: the record may have changed since the entry was appended.
             if *shared == *own {
                 *own = shared.clone();
             }

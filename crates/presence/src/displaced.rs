@@ -1,35 +1,34 @@
-//! Claims that others than their owner have ended lately: by a newer connection elsewhere, or by a kick. Until the owner has
-//! heard of it, it serves the client on; so whoever is asked in the meantime has to ask the owner before it says "offline".
+//! Claims that a takeover or a kick revoked recently. The old owner keeps serving the client until it learns of the
+//! revocation, so a status query must check with that owner before it reports the client offline.
 //!
-//! Known by the feed, and so no part of what is stored. What does not belong here: asking.
+//! This index is rebuilt from the feed and is not persisted.
 
 use crate::{PartitionState, Transition};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, Owner};
 use std::collections::BTreeMap;
 
-/// No lease lasts as long, and an owner without one has hung up.
+/// How long a revoked claim is remembered. This exceeds any lease, and an owner without a lease has disconnected its
+/// clients.
 const KEPT_MS: u64 = 30_000;
 
-/// One such claim: the last one of its owner, which ends all earlier ones with it.
+/// An owner's latest revoked claim on a client id. It also covers that owner's earlier claims on the id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EndedByOther {
-    /// Its epoch.
     pub epoch: Epoch,
-    /// Who held it.
     pub owner: Owner,
-    /// By a kick, and not by a newer connection.
+    /// True for a kick, false for a takeover.
     pub kicked: bool,
 }
 
-/// See the module. Of each client there is one for each owner at most, however often it came back.
+/// Holds at most one revoked claim per client and owner, however often the client reconnects.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EndedByOthers {
     claims: BTreeMap<ClientId, Vec<(ClusterTime, EndedByOther)>>,
-    /// The oldest first.
+    /// The claims in order of revocation, oldest first.
     order: BTreeMap<(ClusterTime, Epoch), ClientId>,
 }
 
-/// Two states are the same whatever they know of this.
+/// Always equal, so that this derived index does not affect comparisons of partition states.
 impl PartialEq for EndedByOthers {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -71,13 +70,13 @@ impl EndedByOthers {
 }
 
 impl PartitionState {
-    /// The client's claims that were ended by others lately, and whose owners are not known to be dead.
+    /// Returns the client's recently revoked claims whose owners are not fenced.
     pub fn ended_by_others(&self, client_id: &str) -> impl Iterator<Item = EndedByOther> + '_ {
         let claims = self.ended_by_others.claims.get(client_id).into_iter().flatten();
         claims.map(|(_, claim)| *claim).filter(|claim| !self.is_fenced(claim.owner))
     }
 
-    /// The state as it was stored, with what its feed records such claims.
+    /// Rebuilds the index of revoked claims from the feed. Call this after loading a snapshot.
     #[must_use]
     pub fn recalling_displaced(mut self) -> PartitionState {
         let since = ClusterTime(self.timeline.time.0.saturating_sub(KEPT_MS));

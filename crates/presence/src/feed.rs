@@ -1,40 +1,35 @@
-//! The record of transitions that everybody reads who must learn of a change: ordered, bounded, replicated, and read
-//! by each reader from a cursor of its own.
-//!
-//! What does not belong here: who reads, how far each reader is, and what is done about a transition.
+//! The feed: a partition's ordered, bounded and replicated record of state transitions. Each consumer reads it with its
+//! own cursor, which the feed does not track.
 
 use crate::{ConnectionFacts, UnpackedFacts};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, LogIndex, Owner, RealTime, Will};
 use serde::{Deserialize, Serialize};
 use std::{collections::VecDeque, sync::Arc};
 
-/// How many entries a partition keeps, where nothing else is said.
+/// Default limit on the number of entries in a partition's feed.
 pub const FEED_ENTRIES_MAX_DEFAULT: u32 = 131_072;
 
-/// How long entries are kept that the feed has room for, where nothing else is said: seven days in milliseconds.
+/// Default limit on the age of feed entries: seven days, in milliseconds.
 pub const FEED_AGE_MS_MAX_DEFAULT: u64 = 604_800_000;
 
-/// One transition with its place.
+/// One state transition and its position in the feed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FeedEntry {
-    /// Where it stands in the partition's feed.
     pub position: FeedPosition,
     /// Cluster time of the transition.
     pub at: ClusterTime,
-    /// The client.
     pub client_id: ClientId,
-    /// Epoch of the connection concerned.
+    /// Epoch of the affected connection.
     pub epoch: Epoch,
-    /// Who holds or held that epoch.
+    /// The incarnation that holds or held the claim.
     pub owner: Owner,
-    /// What happened.
     pub transition: Transition,
-    /// The facts of the connection that began or ended. None for a will, and for some entries of format version 1.
+    /// Details of the connection that began or ended. `None` for a will, and for some entries of format version 1.
     pub facts: Option<ConnectionFacts>,
 }
 
 impl FeedEntry {
-    /// The entry as people read it: with what clocks said at its times.
+    /// Returns the entry with its cluster times converted to real (wall-clock) time.
     #[must_use]
     pub fn in_real_time(self: &Arc<FeedEntry>, real_time: &RealTime) -> Arc<FeedEntry> {
         let connected_at = self.facts.as_ref().map(ConnectionFacts::connected_at);
@@ -49,7 +44,7 @@ impl FeedEntry {
     }
 }
 
-/// What happened to a client.
+/// A change in a client's state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Transition {
     /// A claim was applied.
@@ -60,28 +55,28 @@ pub enum Transition {
     WillDue(Box<Will>),
 }
 
-/// The kept part of a partition's feed. The oldest entries fall out when there are more than the limit, or when they are
-/// older than the limit as the log's time moves on.
+/// The retained entries of a partition's feed. The oldest entries are evicted when the count limit is exceeded, or when
+/// cluster time advances past their age limit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Feed {
     pub(crate) entries_max: u32,
     pub(crate) entries: VecDeque<Arc<FeedEntry>>,
-    /// Position of the last entry ever made.
+    /// Position of the last entry appended, even if it has been evicted.
     pub(crate) last: Option<FeedPosition>,
-    /// Position of the last entry that fell out: a cursor there has missed nothing, one before it has.
+    /// Position of the last evicted entry. A cursor before this position has missed entries.
     pub(crate) last_dropped: Option<FeedPosition>,
-    /// Entries older than this many milliseconds fall out.
+    /// Entries older than this many milliseconds are evicted.
     pub(crate) age_ms_max: u64,
 }
 
-/// The cursor lies before what is kept: entries are missing. Take a fresh read of the state, then go on from
-/// [`Feed::last_position`] of that same state; or go on from `last_dropped` to see all that is still kept.
+/// Entries after the cursor have been evicted. To recover, read the current state and resume from its
+/// [`Feed::last_position`], or resume from `last_dropped` to read all retained entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the feed is kept from {oldest_kept} only")]
+#[error("the feed has dropped entries and now starts at {oldest_kept}")]
 pub struct FeedGap {
-    /// The oldest entry that can still be read; where nothing is kept, the same as `last_dropped`.
+    /// The oldest entry that can still be read. Equals `last_dropped` if the feed is empty.
     pub oldest_kept: FeedPosition,
-    /// The newest entry that can no longer be read. Reading after it meets no gap.
+    /// The newest evicted entry. A read that starts after it finds no gap.
     pub last_dropped: FeedPosition,
 }
 
@@ -90,17 +85,17 @@ impl Feed {
         Feed { entries_max, entries: VecDeque::new(), last: None, last_dropped: None, age_ms_max }
     }
 
-    /// The entries after the cursor, oldest first, at most `limit`. `None` reads from the very beginning. A cursor may
-    /// be any position, also one that no entry has; one ahead of the feed reads nothing.
+    /// Returns up to `limit` entries after the cursor, oldest first. `None` reads from the beginning. The cursor need
+    /// not be the position of an entry; a cursor past the end returns no entries.
     ///
     /// # Errors
-    /// [`FeedGap`] when entries after the cursor are no longer kept. A cursor that equals what was dropped last has
-    /// missed nothing.
+    /// Returns [`FeedGap`] if entries after the cursor have been evicted. A cursor at the last evicted entry is still
+    /// valid.
     pub fn after(&self, cursor: Option<FeedPosition>, limit: usize) -> Result<Vec<Arc<FeedEntry>>, FeedGap> {
         Ok(self.iter_after(cursor)?.take(limit).cloned().collect())
     }
 
-    /// As [`Feed::after`], without a copy.
+    /// Like [`Feed::after`], but borrows the entries.
     pub(crate) fn iter_after(
         &self,
         cursor: Option<FeedPosition>,
@@ -115,46 +110,43 @@ impl Feed {
         Ok(self.entries.range(start..))
     }
 
-    /// Position of the last entry ever made, kept or not; `None` before the first. A reader that starts here sees
-    /// everything that comes.
+    /// Returns the position of the last entry appended, even if it has been evicted, or `None` if there never was one.
+    /// A consumer that starts here sees all future entries.
     #[must_use]
     pub fn last_position(&self) -> Option<FeedPosition> {
         self.last
     }
 
-    /// Position of the oldest entry kept.
     #[must_use]
     pub fn oldest_kept(&self) -> Option<FeedPosition> {
         self.entries.front().map(|entry| entry.position)
     }
 
-    /// Most entries it keeps now.
     #[must_use]
     pub fn entries_max(&self) -> u32 {
         self.entries_max
     }
 
-    /// When the newest of those entries was made that would fall out if it kept only so many; `None` when none would.
+    /// Returns the time of the newest entry that a limit of `entries_max` would evict, or `None` if it would evict
+    /// nothing.
     #[must_use]
     pub fn newest_beyond(&self, entries_max: u32) -> Option<ClusterTime> {
         let beyond = self.entries.len().checked_sub(usize::try_from(entries_max).unwrap_or(usize::MAX))?;
         self.entries.get(beyond.checked_sub(1)?).map(|entry| entry.at)
     }
 
-    /// Number of entries kept.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether no entry is kept.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Appends behind all others: at ordinal 0 of a new log entry, else at the next ordinal. The place never goes back,
-    /// whatever index is given.
+    /// Appends an entry, at ordinal 0 for a new log index and otherwise at the next ordinal. Positions always increase,
+    /// even if `index` is lower than the previous one.
     pub(crate) fn push(
         &mut self,
         index: LogIndex,
@@ -175,7 +167,7 @@ impl Feed {
         self.keep_to_bound();
     }
 
-    /// Keeps so many entries from now on.
+    /// Sets the entry limit and evicts the entries that exceed it.
     pub(crate) fn bound(&mut self, entries_max: u32) {
         self.entries_max = entries_max;
         self.keep_to_bound();
@@ -188,7 +180,7 @@ impl Feed {
         }
     }
 
-    /// Lets go of what is too old at `now`.
+    /// Evicts the entries that exceed the age limit at `now`.
     pub(crate) fn grow_old(&mut self, now: ClusterTime) {
         while self.entries.front().is_some_and(|oldest| now.since(oldest.at) > self.age_ms_max) {
             self.drop_oldest();

@@ -1,7 +1,7 @@
-//! The promises that concern one partition, each written once as a function that says what is wrong: used by the
-//! exhaustive model, by the tests, and by the running server in the cheap form [`check_cheap`].
+//! The invariants of a single partition. Each is a function that describes the violation it finds. The exhaustive model
+//! and the tests run the full checks; the server runs the incremental [`check_cheap`].
 //!
-//! What does not belong here: promises that need more than one partition's state, such as those about leases.
+//! Invariants that involve more than one partition's state, such as those about leases, are checked elsewhere.
 
 mod cheap;
 mod feed_walk;
@@ -15,20 +15,20 @@ pub use feed_walk::{feed_follows_the_log, one_owner_per_client, will_fires_once}
 use crate::PartitionState;
 use std::collections::BTreeMap;
 
-/// A promise that does not hold.
+/// A violated invariant.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("invariant {name} is violated: {detail}")]
 pub struct Violation {
-    /// Which promise: the name of its function.
+    /// The name of the invariant's function.
     pub name: &'static str,
-    /// What was found. May contain a client id.
+    /// Describes the violation. May contain a client id.
     pub detail: String,
 }
 
-/// A promise about one state.
+/// A function that checks one invariant of a partition state.
 pub type Invariant = fn(&PartitionState) -> Result<(), Violation>;
 
-/// All promises about one state, with their names.
+/// All invariants of a single state, with their names.
 pub const ALL: [(&str, Invariant); 6] = [
     ("one_owner_per_client", one_owner_per_client),
     ("epochs_only_grow", epochs_only_grow),
@@ -38,10 +38,7 @@ pub const ALL: [(&str, Invariant); 6] = [
     ("counts_agree", counts_agree),
 ];
 
-/// Checks every promise about one state. Costs a pass over all records and the whole feed for each.
-///
-/// # Errors
-/// The first violation found.
+/// Checks all invariants and returns the first violation. Each check may scan all records and the whole feed.
 pub fn check(state: &PartitionState) -> Result<(), Violation> {
     ALL.iter().try_for_each(|(_, invariant)| invariant(state))
 }
@@ -50,16 +47,13 @@ pub(crate) fn holds(name: &'static str, condition: bool, detail: impl FnOnce() -
     if condition { Ok(()) } else { Err(Violation { name, detail: detail() }) }
 }
 
-/// No epoch is ahead of the counter, and none was given to two clients.
-///
-/// # Errors
-/// When it does not hold.
+/// Checks that no epoch exceeds the epoch counter and that no two clients share an epoch.
 pub fn epochs_only_grow(state: &PartitionState) -> Result<(), Violation> {
     const NAME: &str = "epochs_only_grow";
     let mut holders = BTreeMap::new();
     for (client_id, record) in state.records.iter() {
         holds(NAME, record.epoch <= state.last_epoch, || {
-            format!("{client_id} has epoch {} ahead of the counter {}", record.epoch, state.last_epoch)
+            format!("{client_id} has epoch {}, which exceeds the epoch counter {}", record.epoch, state.last_epoch)
         })?;
         holds(NAME, record.session <= record.epoch, || format!("the session of {client_id} began after its claim"))?;
         let other = holders.insert(record.epoch, client_id);
@@ -69,69 +63,69 @@ pub fn epochs_only_grow(state: &PartitionState) -> Result<(), Violation> {
     let mut last = None;
     for entry in claims {
         holds(NAME, last < Some(entry.epoch) && entry.epoch <= state.last_epoch, || {
-            format!("the claim at {} has epoch {} after {last:?}", entry.position, entry.epoch)
+            format!(
+                "the claim at {} has epoch {}, which is not above the previous epoch {last:?} or exceeds the \
+             epoch counter",
+                entry.position, entry.epoch
+            )
         })?;
         last = Some(entry.epoch);
     }
     Ok(())
 }
 
-/// From one log position to a later one nothing goes back: no epoch of a client, no counter, no fence, no number, no
-/// time; and a claim that ended stays ended.
-///
-/// # Errors
-/// When it does not hold.
+/// Checks that no client epoch, counter, fence, sequence number or time decreases from an earlier state to a later one,
+/// and that an ended claim stays ended.
 pub fn epochs_only_grow_between(before: &PartitionState, after: &PartitionState) -> Result<(), Violation> {
     const NAME: &str = "epochs_only_grow";
-    holds(NAME, before.last_epoch <= after.last_epoch, || "the epoch counter fell".to_owned())?;
+    holds(NAME, before.last_epoch <= after.last_epoch, || "the epoch counter decreased".to_owned())?;
     holds(NAME, before.time() <= after.time() && before.applied_index() <= after.applied_index(), || {
-        "time or log position fell".to_owned()
+        "the cluster time or the applied index decreased".to_owned()
     })?;
     for (client_id, old) in before.records.iter() {
         if let Some(new) = after.records.get(client_id.as_str()) {
             let revived = old.epoch == new.epoch && new.online() && !old.online();
             holds(NAME, old.epoch <= new.epoch && !revived, || {
-                format!("{client_id} went from epoch {} back to {} or was revived", old.epoch, new.epoch)
+                format!(
+                    "{client_id} went from epoch {} back to {}, or its ended claim is online again",
+                    old.epoch, new.epoch
+                )
             })?;
         } else {
-            holds(NAME, !old.online(), || format!("{client_id} was forgotten while online"))?;
+            holds(NAME, !old.online(), || {
+                format!("the record of {client_id} was deleted while the client was online")
+            })?;
         }
     }
     for (node, fenced) in &before.fences {
         let now = after.fences.get(node);
-        holds(NAME, now >= Some(fenced), || format!("the fence of node {node} fell from {fenced} to {now:?}"))?;
+        holds(NAME, now >= Some(fenced), || format!("the fence of node {node} decreased from {fenced} to {now:?}"))?;
     }
     for (owner, number) in &before.numbers {
         let now = after.last_applied_number(*owner);
         holds(NAME, now >= *number || after.is_fenced(*owner), || {
-            format!("the last number of {owner} fell from {number} to {now}")
+            format!("the last operation number of {owner} decreased from {number} to {now}")
         })?;
     }
     Ok(())
 }
 
-/// No claim of a fenced incarnation is online, and nothing is kept for one.
-///
-/// # Errors
-/// When it does not hold.
+/// Checks that no fenced incarnation has an online claim or a stored sequence number.
 pub fn fenced_owner_is_never_online(state: &PartitionState) -> Result<(), Violation> {
     const NAME: &str = "fenced_owner_is_never_online";
     for (client_id, record) in state.records.iter() {
         holds(NAME, !record.online() || !state.is_fenced(record.owner), || {
-            format!("{client_id} is online with {}, which is fenced", record.owner)
+            format!("{client_id} is online on fenced incarnation {}", record.owner)
         })?;
     }
     let kept = state.numbers.keys().find(|owner| state.is_fenced(**owner));
-    holds(NAME, kept.is_none(), || format!("numbers of {kept:?} are kept, which is fenced"))
+    holds(NAME, kept.is_none(), || format!("an operation number is still stored for fenced incarnation {kept:?}"))
 }
 
-/// The counter of online clients equals the number of online records.
-///
-/// # Errors
-/// When it does not hold.
+/// Checks that the counter of online clients equals the number of online records.
 pub fn counts_agree(state: &PartitionState) -> Result<(), Violation> {
     let online = state.records.values().filter(|record| record.online()).count();
     holds("counts_agree", u64::try_from(online).is_ok_and(|online| online == state.online), || {
-        format!("{online} records are online, and {} are counted", state.online)
+        format!("{online} records are online, but the online counter is {}", state.online)
     })
 }

@@ -1,11 +1,11 @@
-//! Who holds which client id: the replicated rules of one partition.
+//! The replicated state machine of one partition, which records the owner of each client id.
 //!
-//! [`PartitionState::apply`] takes a [`PartitionCommand`] at a log position and returns one [`Outcome`] for each
-//! operation; plain functions answer questions. Everything is deterministic: time, owners and numbers travel inside
-//! the commands. What does not belong here: I/O, clocks, randomness, logging, the Raft log itself, and any knowledge
-//! of how a node talks to its clients.
+//! [`PartitionState::apply`] applies a [`PartitionCommand`] at a log index and returns one [`Outcome`] per operation.
+//! Read-only methods serve queries. The crate is deterministic: times, owners and sequence numbers are part of the
+//! commands. It must not use I/O, clocks, randomness or logging, and it knows nothing of Raft or client connections.
 //!
-//! The rules by example are the transcripts beside the tests; the promises are the functions of [`invariants`].
+//! The transcripts in `tests/transcripts` show the rules by example. The functions in [`invariants`] state the
+//! guarantees.
 
 #![forbid(unsafe_code)]
 

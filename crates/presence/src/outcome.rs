@@ -1,40 +1,36 @@
-//! What the proposer of an operation hears, and what a query answers.
+//! The results of operations and status queries.
 
 use rollcall_types::{Epoch, NodeId, OperationNumber, Owner};
 use serde::{Deserialize, Serialize};
 
-/// The outcome of one operation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The claim holds under this epoch.
+    /// The claim succeeded.
     Claimed {
-        /// The new epoch.
         epoch: Epoch,
-        /// The online claim it displaced, if there was one.
+        /// The online claim that this claim replaced, if any.
         displaced: Option<Displaced>,
     },
-    /// A claim retried under its number, which does not hold now: it was displaced or has ended since, or was refused
-    /// when it was applied. Nothing is held by it, and nothing ever will be.
+    /// The claim is a retry of an applied sequence number and is not active: it has been replaced or has ended, or the
+    /// first attempt was rejected. It will never become active.
     ClaimedAndGone,
     /// The release or kick took effect.
     Ended {
-        /// Whose claim ended.
+        /// The owner of the claim that ended.
         owner: Owner,
-        /// Its epoch.
         epoch: Epoch,
     },
-    /// The epoch named is not current (any more) or not the caller's, nobody is online, or the release or kick is
-    /// retried under its number: nothing changed.
+    /// Nothing changed: the epoch is not current or belongs to another owner, the client is offline, or the release or
+    /// kick is a retry of an applied sequence number.
     NotCurrent,
-    /// Not applied.
+    /// The operation was not applied.
     Refused(Refusal),
-    /// The claim has another keep-alive on record, or another session expiry. Since format version 2.
+    /// The keep-alive or the session expiry was updated. Since format version 2.
     Changed,
-    /// A [`crate::Operation::SessionClaim`] holds. Since format version 6.
+    /// A [`crate::Operation::SessionClaim`] succeeded. Since format version 6.
     SessionClaimed {
-        /// The new epoch.
         epoch: Epoch,
-        /// The online claim it displaced, if there was one.
+        /// The online claim that this claim replaced, if any.
         displaced: Option<Displaced>,
         /// See [`crate::Record::session`].
         session: Epoch,
@@ -42,7 +38,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The oldest format version that can say it.
+    /// Returns the oldest format version that can encode this outcome.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
@@ -53,36 +49,31 @@ impl Outcome {
     }
 }
 
-/// The claim that a newer one displaced.
+/// A claim that was replaced in a takeover.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Displaced {
-    /// Who held it.
     pub owner: Owner,
-    /// Its epoch.
     pub epoch: Epoch,
 }
 
 /// Why an operation was not applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The incarnation is fenced: it serves no client any more.
+    /// The incarnation is fenced and may no longer serve clients.
     Fenced,
-    /// The client id is held by a connection of another account, or by the session that one left.
+    /// Another user's connection or stored session holds the client id.
     OtherAccount,
-    /// The number leaves a gap; the next number expected is this.
-    Gap {
-        /// Next expected number.
-        expected: OperationNumber,
-    },
+    /// The operation's sequence number is higher than the next expected one.
+    Gap { expected: OperationNumber },
 }
 
-/// The answer to "is this client online?" at one log position.
+/// Whether a client is online, as of one log position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Status {
-    /// Online or not. A client never seen is offline.
+    /// False for an unknown client.
     pub online: bool,
-    /// Epoch of the last claim on record.
+    /// Epoch of the client's latest claim, if the client has a record.
     pub epoch: Option<Epoch>,
-    /// The owner's node while online.
+    /// The node that serves the client; `None` if the client is offline.
     pub node: Option<NodeId>,
 }

@@ -1,26 +1,24 @@
-//! Pages of clients in the order of their ids: one partition's part, and the page of all partitions together.
-//!
-//! What does not belong here: cursors as clients of HTTP see them, names of nodes, and whom to ask.
+//! Paginated client listings, ordered by client id. Each partition produces a partial page, and the partial pages are
+//! merged into one.
 
 use crate::{Offline, PartitionState, Record};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, NodeId, Protocol, RealTime};
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 
-/// What is known of one client, without its will.
+/// The reportable state of one client, without its will.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClientFacts {
-    /// The client.
     pub client_id: ClientId,
-    /// Epoch of its last claim.
+    /// Epoch of the client's latest claim.
     pub epoch: Epoch,
-    /// The owner's node while online.
+    /// The node that serves the client; `None` if the client is offline.
     pub node: Option<NodeId>,
-    /// Since when it is online, or offline, in real time.
+    /// When the client last went online or offline, in real (wall-clock) time.
     pub since: ClusterTime,
     /// Why the last connection ended; `None` while online.
     pub ended: Option<DisconnectReason>,
-    /// The account of the last connection; empty for an anonymous client.
+    /// The user of the last connection; empty for an anonymous client.
     pub username: Box<str>,
     /// Protocol of the last connection.
     pub protocol: Protocol,
@@ -42,7 +40,6 @@ impl ClientFacts {
         }
     }
 
-    /// Whether the claim holds.
     #[must_use]
     pub fn online(&self) -> bool {
         self.ended.is_none()
@@ -55,23 +52,23 @@ impl ClientFacts {
     }
 }
 
-/// Which clients are wanted. All that is given must hold.
+/// Selects clients for a listing. A client must match every field that is set.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ClientFilter {
-    /// The id begins with this.
+    /// Matches client ids with this prefix.
     pub prefix: String,
-    /// Online on this node.
+    /// Matches clients that are online on this node.
     pub node: Option<NodeId>,
-    /// The account of the last connection is this; empty for anonymous clients.
+    /// Matches the user of the last connection. An empty string matches anonymous clients.
     pub username: Option<String>,
-    /// Online, or offline.
+    /// Matches only online clients (true) or only offline clients (false).
     pub online: Option<bool>,
-    /// Online or offline since then, or since later, in real time.
+    /// Matches clients that last went online or offline at or after this real (wall-clock) time.
     pub since: Option<ClusterTime>,
 }
 
 impl ClientFilter {
-    /// All but the prefix, which decides where to look.
+    /// Checks every field except the prefix, which the caller applies as the scan range.
     fn accepts(&self, record: &Record, real_time: &RealTime) -> bool {
         let online = record.online();
         self.online.is_none_or(|wanted| wanted == online)
@@ -85,50 +82,49 @@ fn since(record: &Record, real_time: &RealTime) -> ClusterTime {
     real_time.at(record.offline().map_or(record.connected_at(), |offline| offline.at))
 }
 
-/// Where a page begins: behind a text, whether or not a client has or ever had that id.
+/// The start of a page. The id it refers to does not have to exist.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PagePlace {
-    /// Ids greater than this.
+    /// The page contains only ids greater than this string.
     pub after: String,
-    /// And none that begins with it, either.
+    /// Also skips all ids that have `after` as a prefix.
     pub and_all_it_begins: bool,
 }
 
-/// Bounds of one partition's part of a page, and of the work for it; each at least 1.
+/// Limits on the size of one partition's page and on the work to build it. A limit of 0 is treated as 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClientPageLimits {
-    /// Most clients.
+    /// Maximum number of clients.
     pub clients: usize,
-    /// Bytes of ids and user names at which it ends; it may pass this by its last client.
+    /// The page ends once its ids and user names reach this many bytes. The last client may exceed the limit.
     pub bytes: usize,
-    /// Most records looked at.
+    /// Maximum number of records to scan.
     pub looks: usize,
 }
 
-/// A part of a page, or a page.
+/// A page of clients, from one partition or merged from all partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ClientPage {
-    /// The clients, in the order of their ids.
+    /// Ordered by client id.
     pub clients: Vec<ClientFacts>,
-    /// Everything up to this id was looked at, and more may follow; `None` when nothing follows.
+    /// The last id scanned, after which the next page starts. `None` on the last page.
     pub next: Option<ClientId>,
 }
 
 impl PartitionState {
-    /// All that may be reported about one client.
     #[must_use]
     pub fn facts(&self, client_id: &ClientId) -> Option<ClientFacts> {
         self.record(client_id.as_str()).map(|record| ClientFacts::of(client_id, record, &self.real_time))
     }
 
-    /// How the client's last connection ended, in real time.
+    /// Returns why the client last disconnected and when, in real (wall-clock) time.
     #[must_use]
     pub fn last_end(&self, client_id: &ClientId) -> Option<Offline> {
         let Offline { at, reason } = self.record(client_id.as_str())?.last_end()?;
         Some(Offline { at: self.real_time.at(at), reason })
     }
 
-    /// The next clients in the order of their ids that the filter accepts.
+    /// Returns the next page of clients that match the filter, ordered by client id.
     #[must_use]
     pub fn clients_page(
         &self,
@@ -149,7 +145,7 @@ impl PartitionState {
             }
             let wanted = skipped.is_none_or(|text| !client_id.as_str().starts_with(text))
                 && filter.accepts(record, &self.real_time);
-            // One that is wanted and has no room proves that the page is not the last.
+            // A match that does not fit proves that another page follows.
             let full = wanted && page.clients.len() >= limits.clients.max(1);
             if full || looks >= limits.looks.max(1) || bytes >= limits.bytes.max(1) {
                 page.next = looked_at.cloned();
@@ -166,12 +162,13 @@ impl PartitionState {
 }
 
 impl ClientPage {
-    /// One page of the parts of all partitions: as far as every part reaches, and at most so many clients.
+    /// Merges the pages of all partitions into one page of at most `clients_max` clients. The result covers only the id
+    /// range that every partition has scanned.
     #[must_use]
     pub fn merged(parts: Vec<ClientPage>, clients_max: usize) -> ClientPage {
         let mut next = parts.iter().filter_map(|part| part.next.clone()).min();
         let mut clients: Vec<ClientFacts> = parts.into_iter().flat_map(|part| part.clients).collect();
-        // What lies behind the shortest part's end could have a neighbour that was not looked at.
+        // Past the lowest cursor, some partition may have ids that it has not scanned yet.
         clients.retain(|client| next.as_ref().is_none_or(|end| client.client_id <= *end));
         clients.sort_unstable_by(|a, b| a.client_id.cmp(&b.client_id));
         if clients.len() > clients_max {

@@ -1,4 +1,4 @@
-//! Questions to a partition's state. Each answers for the log position applied last and changes nothing.
+//! Read-only queries on a partition's state. Each reflects the last applied log entry.
 
 use crate::{Feed, PartitionState, Record, Status};
 use rollcall_types::{
@@ -7,13 +7,13 @@ use rollcall_types::{
 use std::ops::Bound;
 
 impl PartitionState {
-    /// Is this client online? A client never seen, or forgotten, is offline.
+    /// Returns whether the client is online. A client without a record is offline.
     #[must_use]
     pub fn status(&self, client_id: &str) -> Status {
         self.record(client_id).map(Record::status).unwrap_or_default()
     }
 
-    /// The same of many, in the order asked.
+    /// Returns the status of each client, in the order of `client_ids`.
     #[must_use]
     pub fn statuses(&self, client_ids: &[ClientId]) -> Vec<Status> {
         self.records
@@ -23,20 +23,20 @@ impl PartitionState {
             .collect()
     }
 
-    /// All that is known of the client.
     #[must_use]
     pub fn record(&self, client_id: &str) -> Option<&Record> {
         self.records.get(client_id)
     }
 
-    /// The clients on record in the order of their ids, from this place on. A page that ended with an id is followed by
-    /// the one from `Bound::Excluded` of that id.
+    /// Iterates over the records in client id order, beginning at `start`. To resume after an id, pass it as
+    /// `Bound::Excluded`.
     pub fn clients_from(&self, start: Bound<&str>) -> impl Iterator<Item = (&ClientId, &Record)> {
         self.records.range(start)
     }
 
-    /// The online claims of an incarnation among the next so many records, behind this client or from the first on; and the last
-    /// client looked at, `None` at the end. So all of them are found while the log goes on.
+    /// Scans up to `records` records after `client` (or from the start) for online claims of `owner`. Returns the
+    /// claims and the last client scanned, or `None` at the end. Scanning in steps lets the state machine apply entries
+    /// in between.
     #[must_use]
     pub fn claims_after(
         &self,
@@ -52,94 +52,91 @@ impl PartitionState {
         (claims, last.map(|(client_id, _)| (*client_id).clone()))
     }
 
-    /// The online claims of an incarnation, in one pass over all records: for models and tests.
+    /// Returns the online claims of an incarnation. Scans all records, so use it only in models and tests.
     pub fn claims_of(&self, owner: Owner) -> impl Iterator<Item = (&ClientId, Epoch)> {
         let held = self.records.iter().filter(move |(_, record)| record.owner == owner && record.online());
         held.map(|(client_id, record)| (client_id, record.epoch))
     }
 
-    /// How many clients are online.
     #[must_use]
     pub fn online_count(&self) -> u64 {
         self.online
     }
 
-    /// How many clients are on record, online or not.
+    /// Returns the number of client records, online or offline.
     #[must_use]
     pub fn record_count(&self) -> usize {
         self.records.len()
     }
 
-    /// The feed of transitions.
     #[must_use]
     pub fn feed(&self) -> &Feed {
         &self.timeline.feed
     }
 
-    /// Which partition this is.
     #[must_use]
     pub fn partition(&self) -> PartitionId {
         self.partition
     }
 
-    /// Position of the last log entry applied; 0 before the first.
+    /// Returns the index of the last applied log entry, or 0 if there is none.
     #[must_use]
     pub fn applied_index(&self) -> LogIndex {
         self.timeline.applied
     }
 
-    /// Cluster time of the last log entry applied.
+    /// Returns the cluster time of the last applied log entry.
     #[must_use]
     pub fn time(&self) -> ClusterTime {
         self.timeline.time
     }
 
-    /// What clocks said at the times of this state.
+    /// Returns the mapping from this partition's cluster time to real (wall-clock) time.
     #[must_use]
     pub fn real_time(&self) -> &RealTime {
         &self.real_time
     }
 
-    /// Epoch of the last claim applied in this partition; 0 before the first.
+    /// Returns the epoch of the last claim applied in this partition, or 0 if there is none.
     #[must_use]
     pub fn last_epoch(&self) -> Epoch {
         self.last_epoch
     }
 
-    /// The highest dead incarnation of the node.
+    /// Returns the node's highest fenced incarnation.
     #[must_use]
     pub fn fenced_up_to(&self, node: NodeId) -> Option<Incarnation> {
         self.fences.get(&node).copied()
     }
 
-    /// Whether this incarnation is dead.
     #[must_use]
     pub fn is_fenced(&self, owner: Owner) -> bool {
         self.fenced_up_to(owner.node).is_some_and(|fenced| owner.incarnation <= fenced)
     }
 
-    /// Number of the incarnation's last operation applied here: the next one must be one more. 0 before the first, and
-    /// again for a fenced incarnation.
+    /// Returns the sequence number of the incarnation's last applied operation; its next operation must have the
+    /// following number. Returns 0 if no operation was applied or the incarnation is fenced.
     #[must_use]
     pub fn last_applied_number(&self, owner: Owner) -> OperationNumber {
         self.numbers.get(&owner).copied().unwrap_or_default()
     }
 
-    /// When the next waiting will is due: from then on the leader proposes `FireWills`.
+    /// Returns when the next scheduled will is due. From that time on, the leader proposes `FireWills`.
     #[must_use]
     pub fn next_will_due(&self) -> Option<ClusterTime> {
         self.wills.next_due()
     }
 
-    /// How many wills wait.
     #[must_use]
     pub fn wills_waiting(&self) -> usize {
         self.wills.by_due.len()
     }
 
-    /// Since when the oldest offline record waits to be forgotten: while this lies less than the keeping time back,
-    /// `Forget` finds nothing. A lower bound, made exact by the end of each pass; a session that outlives the keeping
-    /// time counts from then on only, and one that never ends not at all.
+    /// Returns the earliest time at which an offline record's retention period began. `Forget` finds nothing to delete
+    /// until the retention period has passed since then.
+    ///
+    /// The value is a lower bound that becomes exact after each full pass. For a session that outlives the retention
+    /// period, the time is moved forward by the difference. Sessions that never expire are ignored.
     #[must_use]
     pub fn oldest_offline(&self) -> Option<ClusterTime> {
         self.forgetting.oldest

@@ -1,78 +1,74 @@
-//! What is known of one client: its last claim, and whether that is online. Kept small, since there is one for each
-//! client of the partition, and all are in memory.
+//! The record of one client: its latest claim and whether that claim is online. Keep the record small, because the
+//! partition holds one in memory for every client.
 
 use crate::{ClaimDetails, ConnectionFacts, Displaced, Status};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, OperationNumber, Owner, Protocol, Will};
 use serde::{Deserialize, Serialize};
 
-/// The session expiry interval that never ends, in seconds (MQTT 5.0, 3.1.2.11.2).
+/// The session expiry interval that means "never expires" (MQTT 5.0, 3.1.2.11.2).
 pub const SESSION_NEVER_EXPIRES_S: u32 = u32::MAX;
 
 const MS_PER_S: u64 = 1000;
 
-/// The last claim of a client.
+/// The latest claim of a client.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Record {
     pub(crate) epoch: Epoch,
     pub(crate) owner: Owner,
     pub(crate) facts: ConnectionFacts,
     pub(crate) presence: Presence,
-    /// Stored behind the state (`sessions.rs`).
+    /// The epoch at which the session began. Snapshots store it after the main state (see `sessions.rs`).
     #[serde(skip)]
     pub(crate) session: Epoch,
 }
 
-/// The two halves of a record that are never needed together.
+/// The fields of a record that depend on whether the client is online.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Presence {
-    /// The claim holds.
+    /// The claim is active.
     Online {
-        /// Number of the claim among its owner's operations: what a retry is known by.
+        /// The claim's sequence number among its owner's operations. It identifies a retry.
         number: OperationNumber,
-        /// The will, as long as the connection lasts.
         will: Option<Box<Will>>,
-        /// What the claim displaced, for a retry's answer. Boxed: most claims displace nothing.
+        /// The claim that this one replaced, stored to respond to a retry. Boxed because most claims replace nothing.
         displaced: Option<Box<Displaced>>,
     },
     /// The claim ended.
     Offline {
-        /// When.
         at: ClusterTime,
-        /// Why.
         reason: DisconnectReason,
-        /// When its waiting will is due; `None` when none waits.
+        /// When the scheduled will is due; `None` if no will is scheduled.
         will_due: Option<ClusterTime>,
     },
-    /// The claim holds, and displaced nothing: the client was away. Made by guarded claims, since format version 3.
+    /// The claim is active, and the client was offline before it. Only guarded claims create this variant. Since format
+    /// version 3.
     Returned {
-        /// As of [`Presence::Online`].
+        /// Same as in [`Presence::Online`].
         number: OperationNumber,
-        /// As of [`Presence::Online`].
         will: Option<Box<Will>>,
-        /// When the claim before it had ended.
+        /// When the previous claim ended.
         at: ClusterTime,
-        /// Why.
+        /// Why the previous claim ended.
         reason: DisconnectReason,
     },
 }
 
-/// How a claim ended.
+/// When and why a claim ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Offline {
-    /// Cluster time of the end.
+    /// Cluster time of the disconnect.
     pub at: ClusterTime,
-    /// Why.
     pub reason: DisconnectReason,
 }
 
-/// Why the connection ends that another one of the client id displaces.
+/// Returns the disconnect reason for a connection that is replaced in a takeover.
 pub(crate) fn reason_of_takeover(clean_start: bool) -> DisconnectReason {
     if clean_start { DisconnectReason::Discarded } else { DisconnectReason::Takeovered }
 }
 
 impl Record {
-    /// The record of a claim just made, and the client id it stands under. `before` is how the claim before it had ended,
-    /// where that is to be kept.
+    /// Creates the record for a new claim and returns it with its client id. `before` is the end of the previous claim,
+    /// if the record should retain it.
     pub(crate) fn claimed(
         details: ClaimDetails,
         (epoch, owner, number): (Epoch, Owner, OperationNumber),
@@ -89,109 +85,105 @@ impl Record {
         (details.client_id, Record { epoch, owner, facts, presence, session })
     }
 
-    /// Whether the claim holds.
+    /// Returns true if the claim is active.
     #[must_use]
     pub fn online(&self) -> bool {
         !matches!(self.presence, Presence::Offline { .. })
     }
 
-    /// What it says to "is this client online?".
     #[must_use]
     pub fn status(&self) -> Status {
         let online = self.online();
         Status { online, epoch: Some(self.epoch), node: online.then_some(self.owner.node) }
     }
 
-    /// Epoch of the last claim.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// The epoch with which the session of the last claim began. 0 for a session out of a backup, and for one that a
-    /// claim of an earlier format began or took.
+    /// Returns the epoch at which the latest claim's session began. Returns 0 for a session restored from a backup, and
+    /// for one that a claim of a format version below 6 started or resumed.
     #[must_use]
     pub fn session(&self) -> Epoch {
         self.session
     }
 
-    /// The session that this claim would go on with; `None` where it begins one.
+    /// Returns the session that the claim would resume, or `None` if the claim starts a new session.
     pub(crate) fn session_resumed_by(&self, claim: &ClaimDetails, now: ClusterTime) -> Option<Epoch> {
-        // A session with expiry 0 ends with the connection that the claim displaces.
+        // A session with expiry 0 ends with the connection that the claim replaces.
         let is_kept = self.keeps_session(now) || (self.online() && self.session_expiry_s() > 0);
         (is_kept && !claim.clean_start && self.username() == claim.username).then_some(self.session)
     }
 
-    /// Whether it is this claim of this owner's that holds.
+    /// Returns true if the claim is active and has this owner and epoch.
     pub(crate) fn is_held_by(&self, owner: Owner, epoch: Epoch) -> bool {
         self.online() && self.owner == owner && self.epoch == epoch
     }
 
-    /// Who holds it, or held it last.
+    /// Returns the current or most recent owner of the claim.
     #[must_use]
     pub fn owner(&self) -> Owner {
         self.owner
     }
 
-    /// The account; empty for an anonymous client.
+    /// Returns the user name, which is empty for an anonymous client.
     #[must_use]
     pub fn username(&self) -> &str {
         self.facts.username()
     }
 
-    /// `address:port` of the client.
+    /// Returns the client's `address:port`.
     #[must_use]
     pub fn peer(&self) -> &str {
         self.facts.peer()
     }
 
-    /// Protocol version.
     #[must_use]
     pub fn protocol(&self) -> Protocol {
         self.facts.protocol()
     }
 
-    /// Keep-alive in force, in seconds; 0 = off.
+    /// Returns the effective keep-alive in seconds; 0 means disabled.
     #[must_use]
     pub fn keep_alive_s(&self) -> u16 {
         self.facts.keep_alive_s()
     }
 
-    /// The connection has another keep-alive from now on. Entries of the feed made before keep the old one.
+    /// Changes the keep-alive. Existing feed entries keep the old value.
     pub(crate) fn change_keep_alive(&mut self, keep_alive_s: u16) {
         self.facts.change_keep_alive(keep_alive_s);
     }
 
-    /// Its session is kept for another time from now on. Entries of the feed made before keep the old one.
+    /// Changes the session expiry. Existing feed entries keep the old value.
     pub(crate) fn change_session_expiry(&mut self, session_expiry_s: u32) {
         self.facts.change_session_expiry(session_expiry_s);
     }
 
-    /// Whether the connection asked for a clean start.
     #[must_use]
     pub fn clean_start(&self) -> bool {
         self.facts.clean_start()
     }
 
-    /// Session expiry in seconds after the connection's end; [`SESSION_NEVER_EXPIRES_S`] = never.
+    /// Returns the session expiry in seconds after the disconnect, or [`SESSION_NEVER_EXPIRES_S`].
     #[must_use]
     pub fn session_expiry_s(&self) -> u32 {
         self.facts.session_expiry_s()
     }
 
-    /// Cluster time of the claim.
+    /// Returns the cluster time of the claim.
     #[must_use]
     pub fn connected_at(&self) -> ClusterTime {
         self.facts.connected_at()
     }
 
-    /// Epoch of the client's claim before this one; `None` where none was on record.
+    /// Returns the epoch of the client's previous claim, or `None` if the client had no record.
     #[must_use]
     pub fn prev_epoch(&self) -> Option<Epoch> {
         self.facts.prev_epoch()
     }
 
-    /// When and why the claim ended; `None` while it holds.
+    /// Returns when and why the claim ended, or `None` if it is active.
     #[must_use]
     pub fn offline(&self) -> Option<Offline> {
         match self.presence {
@@ -200,8 +192,8 @@ impl Record {
         }
     }
 
-    /// When and why the client's last connection ended that has ended; `None` where that is not known: it is the first on
-    /// record, or was claimed under the rules of earlier formats.
+    /// Returns when and why the client last disconnected, even if it has reconnected since. Returns `None` if the
+    /// current connection is the first on record, or if its claim used an older format that does not retain this.
     #[must_use]
     pub fn last_end(&self) -> Option<Offline> {
         match self.presence {
@@ -209,14 +201,14 @@ impl Record {
                 Some(Offline { at, reason })
             }
             Presence::Online { displaced: None, .. } => None,
-            // It ended the other one as it began.
+            // The previous connection ended at the moment this one took over.
             Presence::Online { displaced: Some(_), .. } => {
                 Some(Offline { at: self.connected_at(), reason: reason_of_takeover(self.clean_start()) })
             }
         }
     }
 
-    /// Whether a will stands behind the connection, or still waits after its end.
+    /// Returns true if the connection has a will, or if its will is scheduled after the disconnect.
     #[must_use]
     pub fn has_will(&self) -> bool {
         match &self.presence {
@@ -225,7 +217,7 @@ impl Record {
         }
     }
 
-    /// The will of an online claim. One that waits is in the state's list, by its due time.
+    /// Returns the will of an online claim. After the disconnect, the partition's will schedule holds the will instead.
     #[must_use]
     pub fn will(&self) -> Option<&Will> {
         match &self.presence {
@@ -234,7 +226,7 @@ impl Record {
         }
     }
 
-    /// When the will that waits since the end of the connection is due.
+    /// Returns when the will of the ended connection is due, if it is scheduled.
     #[must_use]
     pub fn will_due(&self) -> Option<ClusterTime> {
         match self.presence {
@@ -243,7 +235,8 @@ impl Record {
         }
     }
 
-    /// The answer to a claim retried under `number`: what it displaced, if this is the very claim and still holds.
+    /// Matches a retried claim against this record. If the record is that same claim and is still active, returns
+    /// `Some` with the claim it replaced, if any.
     pub(crate) fn answers_retry(&self, by: Owner, by_number: OperationNumber) -> Option<Option<Displaced>> {
         match &self.presence {
             Presence::Online { number, displaced, .. } if self.owner == by && *number == by_number => {
@@ -254,26 +247,26 @@ impl Record {
         }
     }
 
-    /// How long after the connection's end a will of this delay is due, in milliseconds: the delay, or the session's
-    /// end if that comes first (MQTT 5.0, 3.1.3.2.2).
+    /// Returns the milliseconds from the disconnect until the will is due: the will delay or the session expiry,
+    /// whichever is shorter (MQTT 5.0, 3.1.3.2.2).
     pub(crate) fn will_wait_ms(&self, delay_s: u32) -> u64 {
-        // An expiry that never ends is the greatest number, so the lesser one is right for it too.
+        // "Never expires" is `u32::MAX`, so taking the minimum handles that case too.
         u64::from(delay_s.min(self.facts.session_expiry_s())) * MS_PER_S
     }
 
-    /// Whether this record can be forgotten one day: its session ends.
+    /// Returns true if the session has a finite expiry, so that the record can eventually be deleted.
     pub(crate) fn is_forgettable(&self) -> bool {
         self.facts.session_expiry_s() != SESSION_NEVER_EXPIRES_S
     }
 
-    /// The time that lies `keep_ms` before the record can be forgotten: its end, or later where the session outlives
-    /// the keeping time. `None` while online, and for a session that never ends.
+    /// Returns the time `keep_ms` before the record can be deleted. This is the disconnect time, or later if the
+    /// session outlives the retention period. Returns `None` if the client is online or the session never expires.
     pub(crate) fn counts_as_offline_since(&self, keep_ms: u64) -> Option<ClusterTime> {
         let offline = self.offline().filter(|_| self.is_forgettable())?;
         Some(offline.at.plus_ms(self.session_ms().saturating_sub(keep_ms)))
     }
 
-    /// Whether the client is away and its session is kept for its return.
+    /// Returns true if the client is offline and its session has not expired.
     pub(crate) fn keeps_session(&self, now: ClusterTime) -> bool {
         self.offline().is_some_and(|offline| now.since(offline.at) < self.session_ms())
     }
@@ -282,7 +275,8 @@ impl Record {
         u64::from(self.facts.session_expiry_s()) * MS_PER_S
     }
 
-    /// Whether nothing needs this record at `now`: offline for longer than `keep_ms`, its session over, no will waiting.
+    /// Returns true if the record can be deleted: the client has been offline for more than `keep_ms`, its session has
+    /// expired, and no will is scheduled.
     pub(crate) fn is_over(&self, now: ClusterTime, keep_ms: u64) -> bool {
         self.is_forgettable()
             && self.will_due().is_none()

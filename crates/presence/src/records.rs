@@ -1,11 +1,8 @@
-//! The records of a partition's clients: found by id in the same few steps however many they are, and gone through in
-//! the order of ids.
+//! Stores a partition's client records, with constant-time lookup by id and iteration in id order.
 //!
-//! A sorted map does both. But where millions are on record, a search in it waits for memory a dozen times, one after
-//! the other: a thousand ids of one question took longer there than with everything else that answers it. The index
-//! beside the order waits twice, and for many ids at once.
-//!
-//! What does not belong here: what a record says (`record.rs`).
+//! A sorted map alone would support both, but with millions of records each lookup causes about a dozen sequential
+//! cache misses, which dominate the cost of a query for a thousand ids. The additional hash index needs two cache
+//! misses per lookup, and the misses of a batch overlap.
 
 use crate::Record;
 use hashbrown::HashTable;
@@ -17,29 +14,30 @@ use serde::{
 };
 use std::{collections::BTreeMap, fmt, hash::BuildHasher as _, ops::Bound};
 
-/// Records in one piece of memory. All have one size, so what is full never moves, and no piece is half empty but the
-/// last.
+/// Records per chunk. All chunks have the same capacity, so a full chunk is never reallocated and only the last chunk
+/// is partly allocated.
 const PIECE: usize = 256;
 
-/// Spreads the hashes that are kept over the 64 bits that the index takes: the golden ratio's (Knuth, TAOCP 3, 6.4).
+/// The golden-ratio multiplier that expands a stored 32-bit hash to the 64 bits that the index needs (Knuth, TAOCP 3,
+/// 6.4).
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The records by client. Two are equal when they hold the same; stored and sent as a map in the order of ids.
+/// The records by client id. Equality compares only the contents. Serialized as a map in id order.
 #[derive(Clone, Default)]
 pub(crate) struct Records {
     order: BTreeMap<ClientId, Place>,
     index: HashTable<Indexed>,
-    /// Of the index alone. Nobody can choose ids that all come to stand in one place of it, since it is another one in
-    /// each process; and nothing that leaves this file depends on it.
-    #[expect(clippy::disallowed_types, reason = "no order that depends on it is ever seen")]
+    /// Used only for the index. Each process has a random seed, so clients cannot choose ids that collide. Nothing
+    /// outside this file depends on the hash values.
+    #[expect(clippy::disallowed_types, reason = "the hash order is never observable")]
     hasher: std::hash::RandomState,
     slots: Slots,
 }
 
-/// Where a record lies. There are fewer than 2^32: so many would take 400 GB.
+/// The index of a record's slot. 32 bits are enough: 2^32 records would need 400 GB.
 type Place = u32;
 
-/// With its hash, so that an index that grows does not read the records for it.
+/// An entry of the hash index. It includes the hash, so that resizing the index does not read the records.
 #[derive(Clone, Copy)]
 struct Indexed {
     hash: u32,
@@ -51,32 +49,30 @@ fn spread(hash: u32) -> u64 {
 }
 
 impl Records {
-    /// The client's record.
     pub(crate) fn get(&self, client_id: &str) -> Option<&Record> {
         Some(&self.slots.get(self.place_of(client_id)?)?.record)
     }
 
-    /// The same of many, in the order asked. All are found before the first is read: memory that no cache holds is
-    /// waited for side by side then, not one after the other.
+    /// Returns the record of each client, in the order of `client_ids`. Looks up all slots before it reads any record,
+    /// so that the cache misses overlap.
     pub(crate) fn get_all(&self, client_ids: &[ClientId]) -> Vec<Option<&Record>> {
         let hashes: Vec<u32> = client_ids.iter().map(|client_id| self.hash(client_id.as_str())).collect();
         let indexed = hashes.into_iter().map(|hash| self.index.find(spread(hash), |indexed| indexed.hash == hash));
         let places: Vec<Option<Place>> = indexed.map(|indexed| indexed.map(|indexed| indexed.place)).collect();
         let found = client_ids.iter().zip(places).map(|(client_id, place)| {
             let slot = self.slots.get(place?)?;
-            // Of two with the same hash it may be the other one.
+            // After a hash collision, the slot may belong to another client.
             if slot.client_id == *client_id { Some(&slot.record) } else { self.get(client_id.as_str()) }
         });
         found.collect()
     }
 
-    /// The client's record, to be changed.
     pub(crate) fn get_mut(&mut self, client_id: &str) -> Option<&mut Record> {
         let place = self.place_of(client_id)?;
         Some(&mut self.slots.get_mut(place)?.record)
     }
 
-    /// Puts the client on record, in place of what was known of him.
+    /// Inserts or replaces the client's record.
     pub(crate) fn insert(&mut self, client_id: ClientId, record: Record) {
         if let Some(known) = self.get_mut(client_id.as_str()) {
             *known = record;
@@ -88,7 +84,6 @@ impl Records {
         self.order.insert(client_id, place);
     }
 
-    /// Takes the client off the record.
     pub(crate) fn remove(&mut self, client_id: &str) -> Option<Record> {
         let place = self.order.remove(client_id)?;
         if let Ok(indexed) = self.index.find_entry(spread(self.hash(client_id)), |indexed| indexed.place == place) {
@@ -97,33 +92,31 @@ impl Records {
         Some(self.slots.take(place)?.record)
     }
 
-    /// How many are on record.
     pub(crate) fn len(&self) -> usize {
         self.order.len()
     }
 
-    /// Whether none is.
     pub(crate) fn is_empty(&self) -> bool {
         self.order.is_empty()
     }
 
-    /// All, in the order of ids.
+    /// Iterates over all records in id order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&ClientId, &Record)> {
         self.range(Bound::Unbounded)
     }
 
-    /// Those from this place on, in the order of ids.
+    /// Iterates over the records in id order, beginning at `start`.
     pub(crate) fn range(&self, start: Bound<&str>) -> impl Iterator<Item = (&ClientId, &Record)> {
         let places = self.order.range::<str, _>((start, Bound::Unbounded));
         places.filter_map(|(client_id, place)| Some((client_id, &self.slots.get(*place)?.record)))
     }
 
-    /// All records, in the order of their clients' ids.
+    /// Iterates over all records in id order, without the ids.
     pub(crate) fn values(&self) -> impl Iterator<Item = &Record> {
         self.iter().map(|(_, record)| record)
     }
 
-    /// Does this with each, in the order of ids.
+    /// Calls `change` on each record in id order.
     pub(crate) fn for_each_mut(&mut self, mut change: impl FnMut(&ClientId, &mut Record)) {
         for (client_id, place) in &self.order {
             if let Some(slot) = self.slots.get_mut(*place) {
@@ -132,14 +125,14 @@ impl Records {
         }
     }
 
-    /// All, in the order of ids, with nothing left here.
+    /// Consumes the collection and yields the records in id order.
     pub(crate) fn into_all(self) -> impl Iterator<Item = (ClientId, Record)> {
         let Records { order, mut slots, .. } = self;
         order.into_iter().filter_map(move |(client_id, place)| Some((client_id, slots.take(place)?.record)))
     }
 
     fn hash(&self, client_id: &str) -> u32 {
-        // The upper half is as good as any.
+        // Any 32 bits of the hash would do; this takes the upper half.
         u32::try_from(self.hasher.hash_one(client_id) >> 32).unwrap_or_default()
     }
 
@@ -157,7 +150,7 @@ struct Slot {
     record: Record,
 }
 
-/// The memory of the records. A place keeps its record until that is taken out, and is given to another one then.
+/// Slab storage for the records. A record stays in its slot until it is removed, and the slot is then reused.
 #[derive(Clone, Default)]
 struct Slots {
     pieces: Vec<Vec<Option<Slot>>>,
@@ -234,7 +227,7 @@ impl Serialize for Records {
 
 impl<'de> Deserialize<'de> for Records {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Records, D::Error> {
-        /// One record after the other: all of them twice in memory would be much.
+        /// Inserts records as they are decoded, to avoid holding all of them in memory twice.
         struct Map;
         impl<'de> Visitor<'de> for Map {
             type Value = Records;

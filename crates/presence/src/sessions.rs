@@ -1,5 +1,5 @@
-//! The epochs with which the records' sessions began, as a snapshot stores them: behind the state, so that a record has
-//! the same bytes in every format since 2.
+//! The snapshot form of the epochs at which sessions began. They are stored after the main state, so that a record has
+//! the same encoding in every format version since 2.
 
 use crate::{PartitionState, Record};
 use rollcall_types::Epoch;
@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 pub struct SessionEpochs(Vec<Epoch>);
 
 impl PartitionState {
-    /// What must be stored behind the state; `None` while all are 0. One pass over all records.
+    /// Returns the session epochs to store after the main state, or `None` if all are 0. Scans all records.
     #[must_use]
     pub fn session_epochs(&self) -> Option<SessionEpochs> {
         let epochs: Vec<Epoch> = self.records.values().map(Record::session).collect();
         epochs.iter().any(|epoch| epoch.0 > 0).then_some(SessionEpochs(epochs))
     }
 
-    /// The state with what was stored behind it; `None` unless there is one epoch for each record.
+    /// Applies the session epochs from a snapshot. Returns `None` unless there is exactly one epoch per record.
     #[must_use]
     pub fn with_session_epochs(mut self, SessionEpochs(epochs): SessionEpochs) -> Option<PartitionState> {
         if epochs.len() != self.records.len() {

@@ -1,7 +1,7 @@
-//! The replicated state of one partition and the door to it: [`PartitionState::apply`].
+//! The replicated state of one partition and its entry point, [`PartitionState::apply`].
 //!
-//! A snapshot is this struct, serialized: all of it is state. The form of format version 1 is in `stored_v1.rs`. What does not belong here: the rules of single operations
-//! and steps (`transitions/claim.rs`, `transitions/fence.rs`, `transitions/forget.rs`), and questions (`query.rs`).
+//! A snapshot is the serialized form of this struct; `stored_v1.rs` has the layout of format version 1. The rules for
+//! individual operations are in `transitions/`, and the queries are in `query.rs`.
 
 use crate::{
     Batch, Housekeeping, Outcome, PartitionCommand, Record, Refusal,
@@ -15,26 +15,27 @@ use rollcall_types::{Epoch, Incarnation, LogIndex, NodeId, OperationNumber, Owne
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Bounds of a partition's state as it begins. All replicas of a partition must be given the same.
+/// The initial limits of a partition's state. All replicas of a partition must use the same values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartitionLimits {
-    /// Most entries kept in the feed; older ones are an explicit gap for their readers.
+    /// Maximum number of entries in the feed. A consumer that falls further behind gets a gap error.
     pub feed_entries_max: u32,
-    /// Entries older than this many milliseconds of cluster time are not kept, either: they go with the next log entry.
+    /// Maximum age of feed entries, in milliseconds of cluster time. Older entries are evicted when the next log entry
+    /// is applied.
     pub feed_age_ms_max: u64,
 }
 
-/// Who holds which client id in one partition.
+/// The state machine of one partition: it records the owner of each client id.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartitionState {
     pub(crate) partition: PartitionId,
     pub(crate) timeline: Timeline,
-    /// The epoch counter: that of the last claim applied.
+    /// The epoch counter, which equals the epoch of the last applied claim.
     pub(crate) last_epoch: Epoch,
     pub(crate) records: Records,
-    /// How many records are online.
+    /// The number of online records.
     pub(crate) online: u64,
-    /// Number of the last operation applied, for each incarnation that is not fenced.
+    /// The sequence number of the last applied operation of each incarnation that is not fenced.
     pub(crate) numbers: BTreeMap<Owner, OperationNumber>,
     /// The highest dead incarnation of each node.
     pub(crate) fences: BTreeMap<NodeId, Incarnation>,
@@ -42,13 +43,13 @@ pub struct PartitionState {
     pub(crate) forgetting: Forgetting,
     #[serde(skip)]
     pub(crate) ended_by_others: EndedByOthers,
-    /// Stored behind all this, where there is something in it.
+    /// Snapshots store this after the main state, unless it is empty.
     #[serde(skip)]
     pub(crate) real_time: RealTime,
 }
 
 impl PartitionState {
-    /// Before the first log entry.
+    /// Creates the empty state that precedes the first log entry.
     #[must_use]
     pub fn new(partition: PartitionId, limits: PartitionLimits) -> PartitionState {
         PartitionState {
@@ -66,22 +67,24 @@ impl PartitionState {
         }
     }
 
-    /// The state with this beside it, as it was stored.
+    /// Sets the real-time mapping that was stored with the snapshot.
     #[must_use]
     pub fn with_real_time(self, real_time: RealTime) -> PartitionState {
         PartitionState { real_time, ..self }
     }
 
-    /// The oldest format version that can say it, but for what is stored behind it; from 2 on. One pass over all records.
+    /// Returns the oldest format version (at least 2) that can encode the main state, ignoring the parts stored after
+    /// it. Scans all records.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         let is_new = |record: &Record| matches!(record.presence, Presence::Returned { .. });
         if self.records.values().any(is_new) { 3 } else { 2 }
     }
 
-    /// Applies the log entry at `index`: first the leader's housekeeping, in order, so that a fence stops what comes
-    /// with it; then the batches, in order. Returns the outcomes of each batch, one for each of its operations. Never
-    /// fails. An index or time that lies behind what was applied counts as that.
+    /// Applies the log entry at `index` and returns one outcome per operation, grouped by batch. Never fails.
+    ///
+    /// The maintenance steps run first, in order, so that a fence also rejects batches in the same entry. The batches
+    /// follow, in order. An index or time lower than the last applied one is raised to that value.
     pub fn apply(&mut self, index: LogIndex, command: PartitionCommand) -> Vec<Vec<Outcome>> {
         self.timeline.advance(index, command.at);
         for step in command.housekeeping {
@@ -96,8 +99,8 @@ impl PartitionState {
         command.batches.into_iter().map(|batch| self.apply_batch(batch)).collect()
     }
 
-    /// Applies the operations strictly in the order of their numbers: known numbers are answered, the next one is
-    /// applied, and from a gap on nothing is.
+    /// Applies the operations strictly in sequence order. An operation with an already applied number is treated as a
+    /// retry. After a gap in the numbers, all operations are rejected.
     fn apply_batch(&mut self, batch: Batch) -> Vec<Outcome> {
         let Batch { owner, first, operations } = batch;
         if self.is_fenced(owner) {
@@ -121,7 +124,7 @@ impl PartitionState {
         outcomes
     }
 
-    /// The records, and beside them what an ending writes.
+    /// Borrows the records separately from the other state that a disconnect updates.
     pub(crate) fn endings(&mut self) -> (&mut Records, Endings<'_>) {
         let endings = Endings {
             timeline: &mut self.timeline,

@@ -1,6 +1,8 @@
-//! What format version 1 stored and sent where version 2 differs: entries of the feed held nothing of their connection,
-//! a record did not know the claim before it, and the feed was bounded by count alone. Read for ever; an entry is also
-//! written so, for a reader that knows no more.
+//! The types of format version 1 that differ in version 2. In version 1, feed entries have no connection details,
+//! records have no previous epoch, and the feed has no age limit.
+//!
+//! This format must always remain readable. Feed entries are also written in it for consumers that support only version
+//! 1.
 
 use crate::{
     FeedEntry, PartitionState, Record, Transition, UnpackedFacts,
@@ -112,7 +114,7 @@ impl From<RecordV1> for Record {
 }
 
 impl From<PartitionStateV1> for PartitionState {
-    /// An entry gets the facts of its connection where the client's record still has them.
+    /// Copies the connection details into each feed entry whose connection is still in the client's record.
     fn from(state: PartitionStateV1) -> PartitionState {
         let PartitionStateV1 { partition, timeline, last_epoch, records, online, numbers, fences, wills, forgetting } =
             state;

@@ -1,4 +1,4 @@
-//! Where the log stands: the position and cluster time of the entry being applied, and the feed stamped with them.
+//! The log index and cluster time of the entry being applied, and the feed whose entries are stamped with them.
 
 use crate::{
     ConnectionFacts, PartitionLimits,
@@ -7,7 +7,7 @@ use crate::{
 use rollcall_types::{ClientId, ClusterTime, Epoch, LogIndex, Owner};
 use serde::{Deserialize, Serialize};
 
-/// Log position, cluster time and feed: they move together and never back.
+/// The log index, the cluster time and the feed. They advance together and never move backwards.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Timeline {
     pub(crate) applied: LogIndex,
@@ -16,21 +16,20 @@ pub(crate) struct Timeline {
 }
 
 impl Timeline {
-    /// Before the first entry.
     pub(crate) fn new(limits: PartitionLimits) -> Timeline {
         let feed = Feed::new(limits.feed_entries_max, limits.feed_age_ms_max);
         Timeline { applied: LogIndex(0), time: ClusterTime(0), feed }
     }
 
-    /// Enters a log entry. A time or index behind what was applied counts as that.
+    /// Advances to a log entry. An index or time lower than the last applied one is raised to that value.
     pub(crate) fn advance(&mut self, index: LogIndex, at: ClusterTime) {
         self.applied = self.applied.max(index);
         self.time = self.time.max(at);
         self.feed.grow_old(self.time);
     }
 
-    /// Puts a transition into the feed, at this position and time, with the facts of the connection that it begins or
-    /// ends.
+    /// Appends a transition to the feed at the current index and time, with the details of the connection that it
+    /// begins or ends.
     pub(crate) fn record(
         &mut self,
         client_id: &ClientId,

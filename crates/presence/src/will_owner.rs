@@ -1,11 +1,12 @@
-//! The owner of a will: opaque bytes by which a node checks the will's permission again when it is due.
+//! The owner of a will: opaque bytes that let a node authorize the will again when it is due.
 //!
-//! They are stored as the will's last user property, so they follow it through records, the feed and backups. The
-//! property's name contains U+0000, which no client can send (MQTT-1.5.4-2).
+//! The bytes are stored as the will's last user property, so they stay with the will in records, the feed and backups.
+//! The property's name contains U+0000, which no client can send (MQTT-1.5.4-2).
 
 use rollcall_types::{Message, Will};
 
-/// Programs that read only earlier format versions would publish the property.
+/// The format version required to store will owners. Releases that support only earlier versions would publish the
+/// property.
 pub const WILL_OWNER_FORMAT_VERSION: u8 = 7;
 
 const PROPERTY: &str = "\0owner";
@@ -18,7 +19,7 @@ pub fn set_will_owner(will: &mut Will, owner: &[u8]) {
     properties.push((PROPERTY.to_owned(), owner.iter().copied().map(char::from).collect()));
 }
 
-/// The message as the client gave it, and the owner if the will was stored with one.
+/// Returns the message as the client sent it, and the owner if one is stored in the will.
 #[must_use]
 pub fn split_will_owner(will: &Will) -> (Message, Option<Vec<u8>>) {
     let mut message = will.message.clone();

@@ -1,8 +1,7 @@
-//! The messages between nodes, generated from `proto/`, and the numbers of the calls.
+//! The protobuf messages that nodes exchange, generated from `proto/`, and the numbers of the call kinds.
 //!
-//! `src/generated.rs` lies here ready, so that nobody who builds a node compiles a generator first; a test holds it to `proto/`.
-//!
-//! What does not belong here: conversion to or from the types of other crates, and any decision about a message.
+//! `src/generated.rs` is checked in, so building a node does not require compiling a code generator. A test checks that
+//! it matches `proto/`. Conversions to and from other crates' types belong in those crates.
 
 #![forbid(unsafe_code)]
 
@@ -21,17 +20,17 @@ pub use generated::{
     propose_reply, read_point_answer, reply, snapshot_chunk, snapshot_reply, stream_item,
 };
 
-/// The version of the mesh protocol this program speaks. A peer that names another one is refused.
+/// The mesh protocol version of this build. A peer with a different version is rejected.
 pub const PROTOCOL_VERSION: u32 = 1;
 
 impl Kind {
-    /// The number a call carries.
+    /// Returns the number that identifies this kind on the wire.
     #[must_use]
     pub const fn number(self) -> u32 {
         self as u32
     }
 
-    /// The kind of a number; `None` for numbers this program does not know.
+    /// Returns the kind with this number, or `None` if this build does not know the number.
     #[must_use]
     pub fn from_number(number: u32) -> Option<Self> {
         i32::try_from(number).ok().and_then(|n| Kind::try_from(n).ok()).filter(|kind| *kind != Kind::Unspecified)

@@ -1,20 +1,19 @@
-//! Who may admit how much of an instance's rate, as the leader of the cluster group keeps it: grants that ride on leases.
+//! Divides a cluster-wide limit among nodes. The cluster group's leader issues grants in its heartbeat responses.
 //!
-//! Nothing is replicated. A heartbeat says what rate its node **uses** and what it is **asked** for; the answer says what it
-//! may use from then on, for as long as the lease that the same answer renews. A node waits for one answer at a time, so a
-//! newer heartbeat proves that no older answer counts any more: what a node may use at most is the greater of what it said
-//! last and what it was answered since. The sum of that over all nodes is never more than the limit, since an answer takes
-//! only what the others leave: one is raised only after another said that it uses less, or its lease is surely over.
+//! Grants are not replicated. A heartbeat reports the rate that the node currently **uses** and its **demand**. The
+//! response grants a rate that is valid as long as the lease that the same response renews. A node waits for one
+//! response at a time, so a newer heartbeat proves that older responses no longer apply. A node therefore uses at most
+//! the greater of its last report and the grant that followed. The sum over all nodes never exceeds the limit, because
+//! a grant takes only what the other nodes leave: it grows only after another node reported lower usage or that node's
+//! lease has certainly expired.
 //!
-//! A new leader knows none of this. Until every living node has said what it uses, or a lease and its margin have passed, it
-//! confirms what nodes use and raises nobody.
+//! A new leader does not know the earlier grants. It confirms the reported usage and raises no grant until every live
+//! node has reported, or a lease plus its margin has passed.
 //!
-//! What the instance has only so many of at a time (a **level**, such as its connections) is granted in the same way. There a
-//! part of what a node uses is **held**: it cannot be given up, and what is shared out is the rest. Where that is less than one
-//! for each node, it goes by **turns** to where somebody found no room, and waits there: a client that is refused comes again,
-//! to the same node or to each of them in turn.
-//!
-//! What does not belong here: clocks, heartbeats, and the limiter that holds a node to its grant.
+//! A **capacity limit**, such as the number of concurrent connections, is granted in the same way. Part of a node's
+//! usage is then **held** and cannot be taken back, so only the rest is divided. If less than one unit per node is
+//! free, nodes that rejected a client take **turns** to reserve the free units. A rejected client is expected to retry,
+//! on the same node or on each node in turn.
 
 use rollcall_types::{Incarnation, NodeId};
 use std::{
@@ -22,72 +21,71 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-/// One in so many of the limit is left to a node that nobody asks, so that its first requests find room.
+/// An idle node is granted 1/n of the free quota, so that it can admit its first requests.
 const FLOOR_PART: u32 = 100;
-/// A grant that is off by no more than one in so many of the limit stays as it is, and so do all while nobody is asked for
-/// more than half of what it has.
+/// A grant is left unchanged if it is within 1/n of the free quota from its target, or if no node's demand exceeds half
+/// of its headroom.
 const STEADY_PART: u32 = 50;
 
-/// What a heartbeat says of the quota.
+/// The quota usage that a node reports in a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Use {
-    /// The rate the node uses, or the most there may be at it of a level; 0 for none.
+    /// The rate or capacity that the node currently enforces, or 0 if it has none.
     pub in_use: u32,
-    /// The units a second that it was asked for lately, admitted or not; of a level what it holds and was asked for.
+    /// For a rate, the units per second that clients recently requested, admitted or not. For a capacity limit, the
+    /// units held plus the units requested.
     pub demand: u32,
-    /// What there is at it of a level; 0 of a rate.
+    /// The units of a capacity limit that are occupied on the node. It is 0 for a rate.
     pub held: u32,
 }
 
-/// One node as the leader knows it.
+/// The leader's record of one node's quota.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Grant {
-    /// Whose it is.
     pub incarnation: Incarnation,
-    /// What it was answered last.
+    /// The grant in the last response to the node.
     pub granted: u32,
-    /// What it may use at most: what it said last or was answered since, whichever is more.
+    /// The most that the node may be using: the greater of its last report and the grant that followed.
     pub at_most: u32,
-    /// What it was asked for.
     pub demand: u32,
-    /// What it cannot give up.
+    /// The occupied units, which the node cannot give back.
     pub held: u32,
-    /// The refusal that its turn began with, where it has one.
+    /// The number of the rejection that started the node's turn to reserve free units, if it has a turn.
     turn: Option<u64>,
     sequence: u64,
 }
 
 impl Grant {
-    /// What it was asked for beyond what it holds.
+    /// Returns the demand in excess of the held units.
     fn asked(&self) -> u32 {
         self.demand.saturating_sub(self.held)
     }
 
-    /// What it was granted beyond what it holds.
+    /// Returns the granted units in excess of the held units.
     fn room(&self) -> u32 {
         self.granted.saturating_sub(self.held)
     }
 }
 
-/// The grants of one term of leadership.
+/// The grants that the leader issued in one Raft term.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GrantTable {
     limit: u32,
     nodes: BTreeMap<NodeId, Grant>,
     knows_all: bool,
-    /// Heartbeats that reported a refusal for lack of quota.
+    /// The number of heartbeats that reported a client rejected for lack of quota.
     refusals: u64,
 }
 
 impl GrantTable {
-    /// Of an instance that may so many units a second, at the beginning of a term.
+    /// Creates the table for a cluster-wide limit at the start of a term.
     #[must_use]
     pub fn new(limit: u32) -> Self {
         GrantTable { limit, nodes: BTreeMap::new(), knows_all: false, refusals: 0 }
     }
 
-    /// A heartbeat came; the rate that its node may use from now on. One that comes twice is answered alike; `None` for one
-    /// that a newer one has overtaken: it must not be answered at all.
+    /// Records a heartbeat and returns the node's new grant. A duplicate heartbeat gets the same grant. Returns `None`
+    /// if a newer heartbeat has already arrived; the caller must then not respond at all.
     pub fn heartbeat(&mut self, node: NodeId, incarnation: Incarnation, sequence: u64, said: Use) -> Option<u32> {
         if let Some(known) = self.nodes.get(&node) {
             match (incarnation, sequence).cmp(&(known.incarnation, known.sequence)) {
@@ -97,7 +95,7 @@ impl GrantTable {
             }
         }
         let Use { in_use, demand, held } = said;
-        // What was answered before it is known to count no more.
+        // This heartbeat proves that earlier grants no longer apply.
         let fresh = Grant { incarnation, granted: in_use, at_most: in_use, demand, held, turn: None, sequence };
         let turn = self.turn_after(self.nodes.get(&node).copied(), &fresh);
         self.nodes.insert(node, Grant { turn, ..fresh });
@@ -109,29 +107,28 @@ impl GrantTable {
         Some(granted)
     }
 
-    /// These incarnations live: the grants of all others are over. With `all_leases_were_seen_out` a lease and its margin
-    /// have passed since the term began, so that nobody uses what an earlier leader granted and this one has not confirmed.
+    /// Drops the grants of all incarnations that are not in `alive`. Set `all_leases_were_seen_out` once a lease plus
+    /// its margin has passed since the term began: by then, no node uses an earlier leader's grant that this leader has
+    /// not confirmed.
     pub fn alive(&mut self, alive: impl IntoIterator<Item = (NodeId, Incarnation)>, all_leases_were_seen_out: bool) {
         let alive: BTreeMap<NodeId, Incarnation> = alive.into_iter().collect();
-        // A later incarnation than the state shows has been heard of: the state shows it soon.
+        // Keep an incarnation that is newer than the one in `alive`: the cluster state will catch up soon.
         self.nodes.retain(|node, grant| alive.get(node).is_some_and(|last| grant.incarnation >= *last));
         let heard: BTreeSet<NodeId> = self.nodes.keys().copied().collect();
         self.knows_all |= all_leases_were_seen_out || alive.keys().all(|node| heard.contains(node));
     }
 
-    /// What all nodes together may use at most.
     #[must_use]
     pub fn at_most(&self) -> u64 {
         self.nodes.values().map(|grant| u64::from(grant.at_most)).sum()
     }
 
-    /// All nodes that were heard of in this term.
+    /// Returns the grants of the live nodes that sent a heartbeat in this term.
     #[must_use]
     pub fn nodes(&self) -> &BTreeMap<NodeId, Grant> {
         &self.nodes
     }
 
-    /// The instance's limit.
     #[must_use]
     pub fn limit(&self) -> u32 {
         self.limit
@@ -142,17 +139,18 @@ impl GrantTable {
         let left = u64::from(self.limit).saturating_sub(others.sum());
         let left = u32::try_from(left).unwrap_or(u32::MAX);
         let wanted = self.target(node).min(left);
-        // Nobody waits for what little it would give up.
+        // Keep the current grant if the change would be small or no node needs more.
         let all_have_a_part = self.nodes.values().all(|grant| grant.room() >= self.floor());
         let is_near = wanted.abs_diff(in_use) <= self.free() / STEADY_PART.max(self.count());
         let nobody_is_short = self.nodes.values().all(|grant| grant.asked() <= grant.room() / 2);
         if (is_near || nobody_is_short) && all_have_a_part && in_use <= left { in_use } else { wanted }
     }
 
-    /// The turn of a node that says this now. It is over when somebody was let in, or came no more before there was room.
+    /// Returns the node's turn after this report. A turn ends when the node admits a client, or when it has neither
+    /// demand nor headroom.
     fn turn_after(&mut self, known: Option<Grant>, said: &Grant) -> Option<u64> {
         let known = known?;
-        // Where one alone is asked for, nobody came: it is for somebody who may come again.
+        // A demand of 1 means that no client was rejected: the node only requests a spare unit for a possible retry.
         let is_full = said.room() == 0 && said.asked() > 1;
         self.refusals += u64::from(is_full);
         if said.held > known.held || (said.asked() == 0 && said.room() == 0) {
@@ -161,7 +159,8 @@ impl GrantTable {
         self.turn(&known).or(is_full.then_some(self.refusals))
     }
 
-    /// A turn lasts for as many refusals as there are nodes: a client that goes from one to the next is back by then.
+    /// Returns the node's turn if it is still valid. A turn lasts for as many rejections as there are nodes, so that a
+    /// client that tries each node in order can return in time.
     fn turn(&self, grant: &Grant) -> Option<u64> {
         grant.turn.filter(|turn| self.refusals - turn < u64::from(self.count()))
     }
@@ -170,7 +169,7 @@ impl GrantTable {
         u32::try_from(self.nodes.len()).unwrap_or(u32::MAX).max(1)
     }
 
-    /// What nobody holds: all there is to be shared out.
+    /// Returns the part of the limit that no node holds and that can be divided.
     fn free(&self) -> u32 {
         let held: u64 = self.nodes.values().map(|grant| u64::from(grant.held)).sum();
         self.limit.saturating_sub(u32::try_from(held).unwrap_or(u32::MAX))
@@ -180,14 +179,14 @@ impl GrantTable {
         (self.free() / FLOOR_PART).max(1).min(self.free() / self.count())
     }
 
-    /// What the node would have, could all change at once.
+    /// Returns the node's ideal grant, assuming that all grants could change at once.
     fn target(&self, node: NodeId) -> u32 {
         let held = self.nodes.get(&node).map_or(0, |grant| grant.held);
         held.saturating_add(self.part_of_free(node))
     }
 
-    /// What it is asked for and a part of what is left over; where there is not enough, as much as any other that wants as
-    /// much or more.
+    /// Returns the node's share of the free quota: its demand plus an equal part of the surplus. If the total demand
+    /// exceeds the free quota, the shares are max-min fair.
     fn part_of_free(&self, node: NodeId) -> u32 {
         if self.free() < self.count() {
             return self.part_of_the_last(node);
@@ -213,7 +212,8 @@ impl GrantTable {
         floor
     }
 
-    /// Of less than one for each node: the earliest turn comes first, then whoever has one already.
+    /// Returns the node's share when less than one unit per node is free. The earliest turn has priority, then nodes
+    /// that already have headroom.
     fn part_of_the_last(&self, node: NodeId) -> u32 {
         let rank = |grant: &Grant| (self.turn(grant).unwrap_or(u64::MAX), grant.room() == 0);
         let mut order: Vec<_> = self.nodes.iter().map(|(node, grant)| (rank(grant), *node, grant.asked())).collect();

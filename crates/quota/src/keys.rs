@@ -1,33 +1,26 @@
-//! Every key of `[limits]` with what it bounds and where: for the reference page and for `rollcall config show`. A test
-//! holds it against [`crate::Limits`].
+//! Lists every `[limits]` key with its scope and metric. Tests compare the list with [`crate::Limits`] and with the
+//! reference page.
 
-/// To what a limit applies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LimitScope {
-    /// It sets or modifies other limits.
+    /// The key sets or modifies other limits.
     Setting,
-    /// The whole cluster together.
+    /// The whole cluster.
     Instance,
-    /// One client.
     Client,
-    /// One node.
     Node,
-    /// One source address.
+    /// One source IP address.
     Source,
     /// One packet or connection attempt.
     Packet,
 }
 
-/// One key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LimitKey {
-    /// Its name in the configuration.
     pub key: &'static str,
-    /// To what it applies.
     pub scope: LimitScope,
-    /// What it bounds.
     pub bounds: &'static str,
-    /// The metric that grows when it is reached; empty where there is none.
+    /// The metric that increases when the limit is reached, or empty if there is none.
     pub metric: &'static str,
 }
 
@@ -37,24 +30,24 @@ const fn key(key: &'static str, scope: LimitScope, bounds: &'static str, metric:
 
 /// All keys, in the order of [`crate::Limits`].
 pub const LIMIT_KEYS: [LimitKey; 32] = [
-    key("preset", LimitScope::Setting, "numbers set together; what is set beside it counts more", ""),
+    key("preset", LimitScope::Setting, "a predefined set of limits; explicitly set keys override it", ""),
     key(
         "messages_per_second",
         LimitScope::Instance,
         "messages in and out, and queries, per second",
         r#"rollcall_quota_limited_total{kind="messages"}"#,
     ),
-    key("burst_percent", LimitScope::Setting, "how much above its rate one second may go, in percent", ""),
+    key("burst_percent", LimitScope::Setting, "how far one second may exceed a rate limit, in percent", ""),
     key(
         "connections",
         LimitScope::Instance,
-        "connections at a time",
+        "concurrent connections",
         r#"rollcall_quota_limited_total{kind="connections"}"#,
     ),
     key(
         "subscriptions",
         LimitScope::Instance,
-        "subscriptions at a time",
+        "concurrent subscriptions",
         r#"rollcall_quota_limited_total{kind="subscriptions"}"#,
     ),
     key(
@@ -84,7 +77,7 @@ pub const LIMIT_KEYS: [LimitKey; 32] = [
     key(
         "client_messages_per_second",
         LimitScope::Client,
-        "messages it publishes per second",
+        "messages published per second",
         r#"rollcall_quota_limited_total{kind="client_messages_per_second"}"#,
     ),
     key(
@@ -96,13 +89,13 @@ pub const LIMIT_KEYS: [LimitKey; 32] = [
     key(
         "client_queue_messages",
         LimitScope::Client,
-        "messages that wait for it",
+        "queued messages",
         r#"rollcall_messages_dropped_total{reason="queue_full"}"#,
     ),
     key(
         "client_queue_bytes",
         LimitScope::Client,
-        "bytes of the messages that wait for it",
+        "bytes of queued messages",
         r#"rollcall_messages_dropped_total{reason="queue_full"}"#,
     ),
     key(
@@ -114,19 +107,19 @@ pub const LIMIT_KEYS: [LimitKey; 32] = [
     key(
         "client_inflight",
         LimitScope::Client,
-        "unacknowledged messages to it, beside its Receive Maximum",
+        "unacknowledged messages sent to the client, in addition to its Receive Maximum limit",
         r#"rollcall_quota_limited_total{kind="client_inflight"}"#,
     ),
     key(
         "client_connects_per_minute",
         LimitScope::Client,
-        "connects per minute, against flapping",
+        "connects per minute, to stop flapping",
         r#"rollcall_quota_limited_total{kind="client_connects_per_minute"}"#,
     ),
     key(
         "client_takeovers_per_minute",
         LimitScope::Client,
-        "takeovers per minute, against two clients of one id",
+        "takeovers per minute, to stop two clients from competing for one id",
         r#"rollcall_quota_limited_total{kind="client_takeovers_per_minute"}"#,
     ),
     key(
@@ -180,7 +173,7 @@ pub const LIMIT_KEYS: [LimitKey; 32] = [
     key(
         "connect_timeout_ms",
         LimitScope::Packet,
-        "milliseconds from the TCP connection's opening to CONNECT",
+        "milliseconds from opening the TCP connection until CONNECT",
         r#"rollcall_connections_unanswered_total{cause="connect_timeout"}"#,
     ),
     key(
@@ -210,13 +203,13 @@ pub const LIMIT_KEYS: [LimitKey; 32] = [
     key(
         "event_streams",
         LimitScope::Node,
-        "streams of presence events open at a time",
+        "concurrent presence event streams",
         r#"rollcall_quota_limited_total{kind="event_streams"}"#,
     ),
     key(
         "long_polls",
         LimitScope::Node,
-        "status queries that wait for a client at a time",
+        "concurrent long-polling status queries",
         r#"rollcall_quota_limited_total{kind="long_polls"}"#,
     ),
 ];

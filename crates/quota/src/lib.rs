@@ -1,7 +1,7 @@
-//! Limits: what each bounds, and how an instance's limit is shared among nodes.
+//! Defines the configurable limits and divides cluster-wide limits among nodes.
 //!
-//! Start with [`Limits`]; the instance's messages are shared by [`GrantTable`]. What does not belong here: counting, waiting, clocks and rate limiters (they live in
-//! `admission`), and the answer that a client gets when a limit is reached.
+//! Start with [`Limits`]. [`GrantTable`] divides a cluster-wide limit. The counters and rate limiters that enforce the
+//! limits are in the `admission` crate.
 
 #![forbid(unsafe_code)]
 

@@ -1,103 +1,95 @@
-//! All limits with their defaults: the section `[limits]` of the configuration.
+//! The `[limits]` section of the configuration, with defaults and validation.
 
 use rollcall_types::QueuePolicy;
 use serde::{Deserialize, Serialize};
 
-/// The largest packet: what fits in one message between two nodes. MQTT itself could carry more (MQTT 5.0, 1.5.5).
+/// The largest packet that fits in one message between two nodes. MQTT itself allows more (MQTT 5.0, 1.5.5).
 pub const PACKET_BYTES_MAX: u32 = 16_000_000;
-/// The largest rate, per second.
+/// The largest configurable rate limit.
 pub const LIMIT_PER_SECOND_MAX: u32 = 100_000_000;
-/// Topic filters of one client under the preset `tdmq`.
+/// The limit on topic filters per client in the `tdmq` preset.
 pub const PRESET_CLIENT_FILTERS: u32 = 30;
-/// The least rate of connects, subscribes and unsubscribes per second under the preset `tdmq`.
+/// The lowest limit on connects, subscribes and unsubscribes per second in the `tdmq` preset.
 pub const PRESET_RATE_MIN: u32 = 100;
-/// Connects with a will per second under the preset `tdmq`.
+/// The limit on connects with a will per second in the `tdmq` preset.
 pub const PRESET_WILL_CONNECTS_PER_SECOND: u32 = 100;
 
-/// The longest string of MQTT (MQTT 5.0, 1.5.4).
+/// The maximum length of an MQTT string (MQTT 5.0, 1.5.4).
 pub const STRING_BYTES_MAX: u32 = 65_535;
 const BURST_PERCENT_MAX: u32 = 1_000;
 const PRESET_CONNECTIONS_MAX: u32 = u32::MAX / PRESET_CLIENT_FILTERS;
 
-/// Numbers set together.
+/// A predefined set of limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Preset {
-    /// None.
     #[default]
     None,
-    /// The reference's numbers, derived from `connections`.
+    /// The limits of TDMQ for MQTT, derived from `connections`.
     Tdmq,
 }
 
-/// Every limit. 0 means off, unless a field says otherwise.
+/// All configurable limits. 0 disables a limit, unless its field says otherwise.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
-    /// Numbers set together; whatever is set beside it counts more.
+    /// A predefined set of limits. Explicitly set limits override it.
     pub preset: Preset,
-    /// Instance: messages in and out, and queries, per second.
+    /// Cluster-wide: incoming messages, outgoing messages and queries per second.
     pub messages_per_second: u32,
-    /// How much above its rate one second may go, in percent.
+    /// How far one second may exceed a rate limit, in percent.
     pub burst_percent: u32,
-    /// Instance: connections at a time.
+    /// Cluster-wide: concurrent connections.
     pub connections: u32,
-    /// Instance: subscriptions at a time.
+    /// Cluster-wide: concurrent subscriptions.
     pub subscriptions: u32,
-    /// Instance: CONNECTs per second.
+    /// Cluster-wide: CONNECTs per second.
     pub connects_per_second: u32,
-    /// Instance: SUBSCRIBEs per second.
+    /// Cluster-wide: SUBSCRIBEs per second.
     pub subscribes_per_second: u32,
-    /// Instance: UNSUBSCRIBEs per second.
+    /// Cluster-wide: UNSUBSCRIBEs per second.
     pub unsubscribes_per_second: u32,
-    /// Instance: CONNECTs with a will per second.
+    /// Cluster-wide: CONNECTs with a will per second.
     pub will_connects_per_second: u32,
-    /// One client: messages it publishes per second.
+    /// Per client: published messages per second.
     pub client_messages_per_second: u32,
-    /// One client: its topic filters.
+    /// Per client: topic filters.
     pub client_filters: u32,
-    /// One client: messages that wait for it.
+    /// Per client: queued messages.
     pub client_queue_messages: u32,
-    /// One client: bytes of the messages that wait for it.
+    /// Per client: bytes of queued messages.
     pub client_queue_bytes: u32,
-    /// What happens to a message for a full queue.
+    /// What happens to a new message when a client's queue is full.
     pub queue_full: QueuePolicy,
-    /// One client: unacknowledged messages to it, at most its Receive Maximum. 0: 16 in MQTT 3, and in MQTT 5 as many as
-    /// the client takes.
+    /// Per client: unacknowledged outgoing messages, capped by the client's Receive Maximum. 0 means 16 in MQTT 3 and
+    /// the Receive Maximum in MQTT 5.
     pub client_inflight: u32,
-    /// One client id: connects per minute, against flapping.
+    /// Per client id: connects per minute, to stop flapping.
     pub client_connects_per_minute: u32,
-    /// One client id: takeovers per minute, against two clients of one id.
+    /// Per client id: takeovers per minute, to stop two clients from competing for one id.
     pub client_takeovers_per_minute: u32,
-    /// Longest session expiry, in seconds.
     pub session_expiry_max_s: u32,
-    /// Longest keep-alive, in seconds.
     pub keep_alive_max_s: u32,
-    /// Largest MQTT packet, in bytes.
     pub packet_bytes_max: u32,
-    /// Largest payload, in bytes.
     pub payload_bytes_max: u32,
-    /// Longest topic or filter, in bytes.
     pub topic_bytes_max: u32,
-    /// Most levels of a topic or filter.
     pub topic_levels_max: u32,
-    /// Longest client id, in bytes.
     pub client_id_bytes_max: u32,
-    /// Topic aliases of one client.
+    /// Per client: topic aliases.
     pub topic_alias_max: u32,
-    /// From the opening of the TCP connection to CONNECT, in milliseconds.
+    /// The time allowed from opening the TCP connection until CONNECT.
     pub connect_timeout_ms: u32,
-    /// One source address: failed authentications per minute, HTTP and MQTT.
+    /// Per source address: failed HTTP and MQTT authentications per minute.
     pub auth_failures_per_minute: u32,
-    /// Topics with a retained message, whole cluster; each partition has an equal part.
+    /// Cluster-wide: topics with a retained message. Each partition gets an equal share.
     pub retained_messages: u32,
-    /// Bytes of retained messages, whole cluster; each partition has an equal part.
+    /// Cluster-wide: bytes of retained messages. Each partition gets an equal share.
     pub retained_bytes: u32,
-    /// Bytes of persistent sessions and of the messages queued for them, whole cluster.
+    /// Cluster-wide: bytes of persistent sessions and their queued messages.
     pub inbox_bytes: u64,
-    /// One node: streams of presence events open at a time.
+    /// Per node: concurrent presence event streams.
     pub event_streams: u32,
-    /// One node: status queries that wait for a client at a time.
+    /// Per node: concurrent long-polling status queries.
     pub long_polls: u32,
 }
 
@@ -140,50 +132,36 @@ impl Default for Limits {
     }
 }
 
-/// What is wrong with the limits.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LimitsError {
-    /// The preset needs to know N.
-    #[error("preset \"tdmq\" derives its numbers from connections: set it")]
+    #[error("preset \"tdmq\" derives its limits from connections, so connections must be set")]
     PresetWithoutConnections,
-    /// A value is beyond what makes sense or what the protocol can carry.
-    #[error("{key} must be at most {most}, it is {value}")]
+    /// A value is unreasonably large or exceeds what the protocol can carry.
+    #[error("{key} must be at most {most}, but is {value}")]
     TooLarge {
         /// The key in `[limits]`.
         key: &'static str,
-        /// The most.
         most: u32,
-        /// What was set.
         value: u32,
     },
-    /// Payloads larger than packets.
     #[error("payload_bytes_max ({payload}) must not exceed packet_bytes_max ({packet})")]
-    PayloadAbovePacket {
-        /// What was set for payloads.
-        payload: u32,
-        /// What was set for packets.
-        packet: u32,
-    },
-    /// Nothing would bound what waits for a client.
-    #[error("client_queue_messages and client_queue_bytes must not both be off: a queue needs an end")]
+    PayloadAbovePacket { payload: u32, packet: u32 },
+    #[error("client_queue_messages and client_queue_bytes must not both be 0: the queue would be unbounded")]
     EndlessQueue,
-    /// Some node would have no share at all.
-    #[error("{key} is {limit}, which leaves nothing to some of {nodes} nodes: set at least {nodes}, or 0 for no limit")]
+    /// An even share of the limit would be zero.
+    #[error(
+        "{key} is {limit}, which is too low to divide among {nodes} nodes: set at least {nodes}, or 0 for no limit"
+    )]
     BelowNodes {
         /// The key in `[limits]`.
         key: &'static str,
-        /// What was set.
         limit: u32,
-        /// Number of nodes.
         nodes: u32,
     },
 }
 
 impl Limits {
-    /// Checks values and their relations.
-    ///
-    /// # Errors
-    /// With the first thing that is wrong.
+    /// Validates the values and their combinations, and returns the first error.
     pub fn validate(&self) -> Result<(), LimitsError> {
         if self.preset == Preset::Tdmq {
             if self.connections == 0 {
@@ -212,10 +190,8 @@ impl Limits {
         Ok(())
     }
 
-    /// Checks that an even share of every instance limit leaves each of `nodes` nodes something to admit.
-    ///
-    /// # Errors
-    /// With the first one that does not.
+    /// Like [`Self::validate`], and also checks that each of `nodes` nodes gets a nonzero share of the cluster-wide
+    /// rates, connections and subscriptions.
     pub fn validate_for(&self, nodes: u32) -> Result<(), LimitsError> {
         self.validate()?;
         let too_low = |(_, limit): &(&str, u32)| *limit > 0 && *limit < nodes;
@@ -227,7 +203,7 @@ impl Limits {
         }
     }
 
-    /// The limits with the preset's numbers filled in wherever a limit is off.
+    /// Returns the limits with the preset's values in place of any that are 0.
     #[must_use]
     pub fn effective(&self) -> Limits {
         let mut limits = self.clone();
@@ -243,7 +219,6 @@ impl Limits {
         limits
     }
 
-    /// The instance's rates, by key.
     fn instance_rates(&self) -> [(&'static str, u32); 5] {
         [
             ("messages_per_second", self.messages_per_second),

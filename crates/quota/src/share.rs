@@ -1,17 +1,17 @@
-//! How an instance's limit becomes a node's rate.
+//! Derives a node's rate and burst from a cluster-wide limit.
 
-/// What one of `nodes` nodes may admit per second while the instance's limit is shared evenly: the limit divided by
-/// their number, rounded down, so that all shares together never exceed it.
+/// Returns one node's even share of a cluster-wide rate. It rounds down, so the shares never add up to more than the
+/// limit.
 ///
-/// A limit of 0 is off, and so is its share. Mind that the share is 0 also when the limit is smaller than the number
-/// of nodes: then nothing may be admitted. [`crate::Limits::validate_for`] refuses such a limit at the start.
+/// A disabled limit (0) gives a share of 0. A limit below the number of nodes also gives 0, but then means that nothing
+/// may be admitted. [`crate::Limits::validate_for`] rejects such a limit at startup.
 #[must_use]
 pub fn node_share(limit_per_second: u32, nodes: u32) -> u32 {
     limit_per_second / nodes.max(1)
 }
 
-/// How many units beyond its steady rate a limiter may admit at once: `burst_percent` of the rate rounded down, but at
-/// least 1, since a limiter without any could admit nothing. 0 for a limit that is off.
+/// Returns the burst size of a rate limiter: `burst_percent` of the rate, rounded down. It is at least 1, because a
+/// limiter with no burst admits nothing. Returns 0 for a disabled limit.
 #[must_use]
 pub fn burst(limit_per_second: u32, burst_percent: u32) -> u32 {
     if limit_per_second == 0 {
@@ -21,15 +21,14 @@ pub fn burst(limit_per_second: u32, burst_percent: u32) -> u32 {
     u32::try_from(units).unwrap_or(u32::MAX).max(1)
 }
 
-/// The whole seconds to name in `Retry-After`, for something that is admitted again after so many milliseconds:
-/// rounded up, at least 1.
+/// Converts a wait time to the seconds for a `Retry-After` header, rounded up and at least 1.
 #[must_use]
 pub fn retry_after_s(wait_ms: u64) -> u32 {
     u32::try_from(wait_ms.div_ceil(1_000)).unwrap_or(u32::MAX).max(1)
 }
 
-/// The invariant *quota_is_never_exceeded*: by how much the nodes' shares add up to more than the limit; `None` when
-/// they do not, or when the limit is off.
+/// Checks the invariant *quota_is_never_exceeded*. Returns the amount by which the shares exceed the limit, or `None`
+/// if they do not or the limit is disabled.
 #[must_use]
 pub fn shares_exceed_limit(limit_per_second: u32, shares: impl IntoIterator<Item = u32>) -> Option<u64> {
     let sum: u64 = shares.into_iter().map(u64::from).sum();

@@ -1,4 +1,4 @@
-//! The clocks of this machine, and a group's cluster time on top of them. The rules are in `cluster`.
+//! Reads this machine's clocks and derives each group's cluster time from them. The `cluster` crate has the rules.
 
 use crate::payload::{self, PayloadError};
 use parking_lot::{Mutex, MutexGuard};
@@ -11,14 +11,14 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-/// Names the origin of the boot clock, which a reboot moves, and so does another time namespace.
+/// Identifies the origin of the boot clock, which changes with a reboot or with the time namespace.
 static BOOT_ID: LazyLock<Option<String>> = LazyLock::new(|| {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let offsets = std::fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();
     (!id.trim().is_empty()).then(|| id + &offsets)
 });
 
-/// Now, in milliseconds of the clock that counts suspended time, too.
+/// Returns the boot clock time in milliseconds. It includes the time for which the machine was suspended.
 #[must_use]
 pub fn boot_time() -> BootTime {
     #[cfg(feature = "simulation")]
@@ -30,7 +30,8 @@ pub fn boot_time() -> BootTime {
     BootTime(seconds.saturating_mul(1000).saturating_add(u64::try_from(now.tv_nsec / 1_000_000).unwrap_or(0)))
 }
 
-/// What people read. The rules take it as a hint for the first entry of a new log, and to estimate the downtime of a reboot.
+/// Returns the wall clock time. Cluster time uses it only as a hint for the first entry of a new log, and to estimate
+/// the downtime of a reboot.
 pub(crate) fn wall_clock() -> ClusterTime {
     #[cfg(feature = "simulation")]
     if let Some(now) = rollcall_storage::simulation::now_ms() {
@@ -61,7 +62,7 @@ impl Default for GroupClock {
 }
 
 impl GroupClock {
-    /// Connects the clock to its Raft instance, once that runs.
+    /// Connects the clock to its Raft instance after that instance has started.
     pub(crate) fn follow_leadership(&self, leading_term: LeadingTerm) {
         self.leading_term.get_or_init(|| leading_term);
     }
@@ -87,7 +88,7 @@ impl GroupClock {
         payload::encode_with_tail(message, Some(&self.reading()))
     }
 
-    /// Decodes a Raft message, and merges the reading that follows it, if there is one.
+    /// Decodes a Raft message and merges the sender's clock reading, if the message has one.
     pub(crate) fn decode_message<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, PayloadError> {
         let (message, reading) = payload::decode_with_tail(bytes)?;
         if let Some(reading) = reading {
@@ -96,7 +97,8 @@ impl GroupClock {
         Ok(message)
     }
 
-    /// A new leader sets the clock at its first reading, so that no command carries the time from before.
+    /// Locks the clock. A new leader synchronizes the clock before its first reading, so that no command has an
+    /// outdated time.
     fn for_reading(&self) -> MutexGuard<'_, ClusterClock> {
         let mut clock = self.clock.lock();
         if !clock.is_synchronized()

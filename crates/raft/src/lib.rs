@@ -1,10 +1,10 @@
-//! The Raft groups of a node: the cluster group and the partitions placed here, with everything that makes them a
-//! presence store: proposals that carry many operations, forwarding, read points, follower reads, feeds.
+//! Runs a node's Raft groups: the cluster group, and the partitions and inbox groups placed on the node. On top of Raft
+//! it provides batched proposals, forwarding to the leader, read points, follower reads and feeds.
 //!
-//! Start reading at [`Replication`]. What does not belong here: the rules themselves (`presence`, `cluster`), the
-//! log's bytes (`storage`), links (`mesh`), leases (`controller`), clients and sessions (`broker`).
+//! Start reading at [`Replication`]. Other crates contain the state machines (`presence`, `cluster`), the log format
+//! (`storage`), links between nodes (`mesh`), leases (`controller`), and clients and sessions (`broker`).
 //!
-//! openraft is known to this crate and to `storage` only.
+//! Only this crate and `storage` use openraft.
 
 #![forbid(unsafe_code)]
 

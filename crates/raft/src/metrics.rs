@@ -6,30 +6,30 @@ use metrics::{Counter, Histogram};
 pub const READ_POINTS: &str = "rollcall_read_points_total";
 /// Status queries that shared one read point.
 pub const READS_PER_READ_POINT: &str = "rollcall_reads_per_read_point";
-/// Seconds from proposing an entry to its outcome, at the leader.
+/// Seconds from proposing an entry to its outcome, measured on the leader.
 pub const COMMIT_SECONDS: &str = "rollcall_raft_commit_seconds";
-/// 1 where this node leads the group.
+/// 1 if this node leads the group, otherwise 0.
 pub const RAFT_LEADER: &str = "rollcall_raft_leader";
 /// Members of the cluster, by their `state`: `alive`, `down`.
 pub const MEMBERS: &str = "rollcall_members";
-/// Index of the last entry applied here.
+/// Index of the last entry that this node has applied.
 pub const APPLIED_INDEX: &str = "rollcall_raft_applied_index";
-/// Partitions that have a replica here.
+/// Partitions that have a replica on this node.
 pub const PARTITION_REPLICAS: &str = "rollcall_partition_replicas";
-/// Fences proposed by partition leaders on this node and applied.
+/// Fences that this node committed as a partition leader.
 pub const FENCES: &str = "rollcall_fences_total";
-/// Messages that were not retained since a limit is reached.
+/// Messages that were not retained because a limit was reached.
 pub const RETAINED_REFUSED: &str = "rollcall_retained_refused_total";
-/// Bytes that count against an inbox group's limit, at its leader; 0 elsewhere.
+/// Bytes that count against an inbox group's limit. Followers report 0.
 pub const INBOX_BYTES: &str = "rollcall_inbox_bytes";
-/// Messages in the inboxes of a group, once for each inbox, at its leader; 0 elsewhere.
+/// Messages in a group's inboxes, counted once per inbox. Followers report 0.
 pub const INBOX_MESSAGES: &str = "rollcall_inbox_messages";
-/// Persistent sessions of an inbox group, connected or not, at its leader; 0 elsewhere.
+/// Persistent sessions in an inbox group, online or offline. Followers report 0.
 pub const INBOX_SESSIONS: &str = "rollcall_inbox_sessions";
 /// Violations found in a group's state, by the `invariant` violated.
 pub const INVARIANT_VIOLATIONS: &str = "rollcall_invariant_violations_total";
 
-/// Handles fetched once.
+/// Cached metric handles.
 #[derive(Clone)]
 pub(crate) struct Metrics {
     read_points: Counter,
@@ -48,7 +48,7 @@ impl Metrics {
         }
     }
 
-    /// `points` read points served `questions` questions.
+    /// Records that `points` read points served `questions` queries.
     pub(crate) fn read_points(&self, points: usize, questions: usize) {
         self.read_points.increment(points as u64);
         if points > 0 {

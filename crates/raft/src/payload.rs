@@ -1,80 +1,69 @@
-//! The stored and sent form of commands and outcomes: one version byte, then postcard.
+//! Encodes commands and outcomes for storage and for the network: one version byte, followed by postcard data.
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The version of whatever has never changed its form. Older ones are decoded for ever; a newer one is refused.
+/// The version of all types whose format has never changed. Decoders support older versions forever and reject newer
+/// ones.
 pub const FORMAT_VERSION: u8 = 1;
-/// The format version of feed entries.
 pub const FEED_FORMAT_VERSION: u8 = 2;
-/// The newest version of the snapshot of a partition, which holds them. Each is written under the oldest version that can
-/// say it, from [`FEED_FORMAT_VERSION`] on.
+/// The newest version of partition snapshots, which include the feed. Each snapshot is written with the oldest version
+/// that can represent it, but at least [`FEED_FORMAT_VERSION`].
 pub const PARTITION_FORMAT_VERSION: u8 = 6;
-/// The newest version of commands of a partition, batches of them and their outcomes. One is written under the oldest
-/// version that can say it ([`rollcall_presence::PartitionCommand::format_version`]): those that came first have version 1
-/// for ever.
+/// The newest version of partition commands, their batches and their outcomes. Each is written with the oldest version
+/// that can represent it ([`rollcall_presence::PartitionCommand::format_version`]), so the original commands keep
+/// version 1.
 pub const COMMAND_FORMAT_VERSION: u8 = 7;
-/// The version of entries of a partition, their outcomes and its snapshot, where they refer to a backup. An earlier program
-/// must refuse these: it would take what it knows of them for the whole, and go on with another state than the others.
+/// The version of partition entries, outcomes and snapshots that refer to a backup. An older release must reject them:
+/// it would otherwise ignore the backup data and diverge from the other replicas.
 pub const BACKUP_FORMAT_VERSION: u8 = 3;
-/// The newest version of changes of the cluster, their outcomes, and the snapshot of the cluster group. Each is written
-/// under the oldest version that can say it.
+/// The newest version of the cluster group's commands, outcomes and snapshots. Each is written with the oldest version
+/// that can represent it.
 pub const CLUSTER_FORMAT_VERSION: u8 = 7;
 /// The version of a snapshot of the cluster group that holds access rules but no backup.
 pub const ACCESS_FORMAT_VERSION: u8 = 2;
 
-/// The version from which snapshots end in a list of sections. It brought queue policies to inbox groups.
+/// From this version on, snapshots end with a list of sections. It also added queue policies to inbox groups.
 pub const SECTIONS_FORMAT_VERSION: u8 = rollcall_cluster::FIRST_ADOPTED_FORMAT;
-/// The version that brought inbox groups: of their founding, of most that they store, and of what partitions keep for them.
+/// The version that introduced inbox groups. It covers their bootstrap, most of their stored data, and the data that
+/// partitions store for them.
 pub const INBOX_FORMAT_VERSION: u8 = 6;
-/// The version of snapshots that record how far real time is ahead, and of what notes it.
+/// The version of the commands and snapshots that record the offset between real time and cluster time.
 pub const REAL_TIME_FORMAT_VERSION: u8 = 5;
-/// The version of a snapshot of the cluster group that records what all go by when they judge who is alive.
+/// The version of a snapshot of the cluster group that includes liveness data.
 pub const LIVENESS_FORMAT_VERSION: u8 = 4;
 
-/// The newest format version that the members of any release read: what is written while nobody has reported a newer one.
+/// The newest format version that every release can read. Nodes write it until all members report a newer one.
 pub const FORMAT_VERSION_READ_BY_ALL: u8 = 2;
 /// Nodes announce a single format version.
 const _: () = assert!(COMMAND_FORMAT_VERSION == CLUSTER_FORMAT_VERSION);
 
-/// Bytes that are no command of a known version.
+/// Why a payload cannot be encoded or decoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PayloadError {
-    /// Nothing there.
-    #[error("an empty command")]
+    #[error("the payload is empty")]
     Empty,
-    /// Written by a newer release.
+    /// A newer release wrote the payload.
     #[error("format version {found} is newer than this program knows ({known}); upgrade this node")]
     Newer {
-        /// The version found.
         found: u8,
-        /// The newest that this program reads in this place.
+        /// The newest version of this payload type that this release can read.
         known: u8,
     },
-    /// Damaged.
-    #[error("a command that cannot be decoded: {0}")]
+    #[error("cannot decode the payload: {0}")]
     Malformed(String),
 }
 
-/// Encodes under the present version.
-///
-/// # Errors
-/// When the value cannot be encoded, which no type of ours brings about.
+/// Encodes a value with [`FORMAT_VERSION`]. Encoding never fails for Rollcall's own types.
 pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, PayloadError> {
     encode_as(FORMAT_VERSION, value)
 }
 
-/// Encodes under a version given, whose form the value has.
-///
-/// # Errors
-/// As for [`encode`].
+/// Encodes a value with the given version byte. The value must have that version's format.
 pub fn encode_as<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, PayloadError> {
     encode_behind(vec![version], value)
 }
 
-/// The same as [`encode`], with room for so many bytes from the beginning: for what is encoded very often.
-///
-/// # Errors
-/// As for [`encode`].
+/// Like [`encode`], but preallocates `room` bytes. Intended for hot paths.
 pub fn encode_with_room<T: Serialize>(value: &T, room: usize) -> Result<Vec<u8>, PayloadError> {
     let mut bytes = Vec::with_capacity(1 + room);
     bytes.push(FORMAT_VERSION);
@@ -85,10 +74,10 @@ fn encode_behind<T: Serialize>(bytes: Vec<u8>, value: &T) -> Result<Vec<u8>, Pay
     postcard::to_extend(value, bytes).map_err(|e| PayloadError::Malformed(e.to_string()))
 }
 
-/// The version of these bytes, and what follows it.
+/// Splits a payload into its version and its body.
 ///
 /// # Errors
-/// When there is nothing, or the version is newer than `known`.
+/// If the payload is empty, or its version is newer than `known`.
 pub fn version(bytes: &[u8], known: u8) -> Result<(u8, &[u8]), PayloadError> {
     match bytes.split_first() {
         None => Err(PayloadError::Empty),
@@ -97,43 +86,28 @@ pub fn version(bytes: &[u8], known: u8) -> Result<(u8, &[u8]), PayloadError> {
     }
 }
 
-/// Decodes what has never changed its form.
-///
-/// # Errors
-/// See [`PayloadError`].
+/// Decodes a type whose format has never changed.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, PayloadError> {
     decode_body(version(bytes, FORMAT_VERSION)?.1)
 }
 
-/// Decodes what has the same form in all versions up to this one, but for values that older ones did not know.
-///
-/// # Errors
-/// See [`PayloadError`].
+/// Decodes a type that has the same layout in all versions up to `known`. Newer versions may only have added values.
 pub fn decode_up_to<T: DeserializeOwned>(known: u8, bytes: &[u8]) -> Result<T, PayloadError> {
     decode_body(version(bytes, known)?.1)
 }
 
-/// Decodes what follows the version.
-///
-/// # Errors
-/// When the bytes are damaged.
+/// Decodes the bytes after the version byte.
 pub fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, PayloadError> {
     postcard::from_bytes(body).map_err(|e| PayloadError::Malformed(e.to_string()))
 }
 
-/// Encodes a value and, behind it, what a later release added beside it. Without a tail the bytes are those of the value
-/// alone, as they were before there was one.
-///
-/// # Errors
-/// As for [`encode`].
+/// Encodes a value followed by an optional tail, which holds data that a later release added. Without a tail, the
+/// result is identical to that of [`encode`].
 pub fn encode_with_tail<T: Serialize, U: Serialize>(value: &T, tail: Option<&U>) -> Result<Vec<u8>, PayloadError> {
     encode_with_tail_as(FORMAT_VERSION, value, tail)
 }
 
-/// As [`encode_with_tail`], under a version given.
-///
-/// # Errors
-/// As for [`encode`].
+/// Like [`encode_with_tail`], with the given version byte.
 pub fn encode_with_tail_as<T: Serialize, U: Serialize>(
     version: u8,
     value: &T,
@@ -146,20 +120,14 @@ pub fn encode_with_tail_as<T: Serialize, U: Serialize>(
     }
 }
 
-/// Decodes what [`encode_with_tail`] or [`encode`] made.
-///
-/// # Errors
-/// See [`PayloadError`].
+/// Decodes the output of [`encode_with_tail`] or [`encode`].
 pub fn decode_with_tail<T: DeserializeOwned, U: DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<(T, Option<U>), PayloadError> {
     decode_body_with_tail(version(bytes, FORMAT_VERSION)?.1)
 }
 
-/// As [`decode_with_tail`], of what follows the version.
-///
-/// # Errors
-/// When the bytes are damaged.
+/// Like [`decode_with_tail`], for the bytes after the version byte.
 pub fn decode_body_with_tail<T: DeserializeOwned, U: DeserializeOwned>(
     body: &[u8],
 ) -> Result<(T, Option<U>), PayloadError> {
@@ -169,11 +137,8 @@ pub fn decode_body_with_tail<T: DeserializeOwned, U: DeserializeOwned>(
     Ok((value, tail))
 }
 
-/// Encodes a value and, behind it, up to two things that later releases added beside it. The first is there where it has
-/// something in it, or where the second is.
-///
-/// # Errors
-/// As for [`encode`].
+/// Encodes a value followed by up to two tails, which hold data that later releases added. The first tail is written if
+/// `has_first` is true or a second tail follows.
 pub fn encode_with_tails<T: Serialize, U: Serialize, V: Serialize>(
     version: u8,
     value: &T,
@@ -187,10 +152,7 @@ pub fn encode_with_tails<T: Serialize, U: Serialize, V: Serialize>(
     }
 }
 
-/// Decodes what follows the version of what [`encode_with_tails`] made.
-///
-/// # Errors
-/// When the bytes are damaged.
+/// Decodes the output of [`encode_with_tails`], without its version byte.
 pub fn decode_body_with_tails<T: DeserializeOwned, U: DeserializeOwned, V: DeserializeOwned>(
     body: &[u8],
 ) -> Result<(T, Option<U>, Option<V>), PayloadError> {

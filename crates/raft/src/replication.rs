@@ -1,7 +1,7 @@
-//! The whole of this crate as one running thing: groups, read points, proposers, and followers.
+//! The entry point of this crate. Starts and owns the groups, read points, proposers and feed followers.
 //!
-//! What others await of this crate is boxed where it holds much: an `async fn` of a type is compiled where it is awaited,
-//! so that every crate above would compile most of this one again, and openraft with it.
+//! Large public futures are boxed. An `async fn` is compiled where it is awaited, so every dependent crate would
+//! otherwise compile most of this crate and openraft again.
 
 mod answers;
 
@@ -32,11 +32,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Most snapshots of inbox groups that are received at once. Each may take minutes, so they are fewer than the mesh allows:
-/// a partition's must still get through.
+/// Maximum number of inbox group snapshots that are received concurrently. Each can take minutes, so this is below the
+/// mesh's limit and leaves capacity for partition snapshots.
 const PULLS_MAX: usize = 3;
 
-/// Everything replicated on this node.
+/// All Raft groups on this node, and the clients that read and write them.
 pub struct Replication {
     groups: Arc<Groups>,
     points: Arc<ReadPoints>,
@@ -57,10 +57,7 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Opens every group placed here and starts what runs beside them.
-    ///
-    /// # Errors
-    /// See [`GroupError`].
+    /// Opens every group placed on this node and starts the background tasks.
     pub fn start(
         me: NodeId,
         topology: Topology,
@@ -134,79 +131,77 @@ impl Replication {
         })
     }
 
-    /// The groups.
     #[must_use]
     pub fn groups(&self) -> &Arc<Groups> {
         &self.groups
     }
 
-    /// The presence store of this node.
     #[must_use]
     pub fn presence(&self) -> &Arc<PresenceClient> {
         &self.presence
     }
 
-    /// The retained messages, from this node.
     #[must_use]
     pub fn retained(&self) -> &Arc<RetainedClient> {
         &self.retained
     }
 
-    /// The inboxes of persistent sessions, from this node.
     #[must_use]
     pub fn inboxes(&self) -> &Arc<InboxClient> {
         &self.inboxes
     }
 
-    /// Larger questions about clients, from this node.
+    /// Returns the handler for batch status queries, client lists and client details.
     #[must_use]
     pub fn questions(&self) -> &Arc<Queries> {
         &self.questions
     }
 
-    /// Every partition's feed, for readers on this node; they learn of nothing before [`Self::follow_feeds`].
+    /// Returns the feeds of all partitions. Readers receive nothing until [`Self::follow_feeds`] is called.
     #[must_use]
     pub fn feeds(&self) -> &Arc<Feeds> {
         &self.feeds
     }
 
-    /// How far the routes of the inbox groups are followed; not at all before [`Self::follow_inbox_routes`].
+    /// Returns this node's view of the inbox groups' routes. It is not updated until [`Self::follow_inbox_routes`] is
+    /// called.
     #[must_use]
     pub fn inbox_routes(&self) -> &Arc<InboxRoutes> {
         &self.inbox_routes
     }
 
-    /// Changes of the cluster state.
+    /// Returns the client that proposes changes to the cluster state.
     #[must_use]
     pub fn cluster(&self) -> &Arc<ClusterClient> {
         &self.cluster
     }
 
-    /// Whole states of groups.
+    /// Returns the client that reads the complete state of a group.
     #[must_use]
     pub fn states(&self) -> &StateReads {
         &self.states
     }
 
-    /// Parts of a backup on their way into partitions.
+    /// Returns the client that proposes the parts of a backup to the partitions.
     #[must_use]
     pub fn restore(&self) -> &RestoreClient {
         &self.restore
     }
 
-    /// Read points of the groups that this node leads.
+    /// Returns the source of read points for the groups that this node leads.
     #[must_use]
     pub fn points(&self) -> &Arc<ReadPoints> {
         &self.points
     }
 
-    /// Waits until the replica of a partition here stands at a read point taken after this call. `false` when no
-    /// quorum confirmed one in time, or there is no replica here.
+    /// Waits until the local replica of a partition has applied a read point taken after this call. Returns `false` if
+    /// no quorum confirmed a read point in time, or if this node has no replica.
     pub async fn caught_up(&self, partition: PartitionId) -> bool {
         self.reader.caught_up(partition).await
     }
 
-    /// Follows every partition's feed into `sinks`, and wakes who waits for a client, until shutdown.
+    /// Delivers every partition's feed to `sinks` and wakes the queries that wait for a client's status, until
+    /// shutdown.
     pub fn follow_feeds(&self, sinks: &[Arc<dyn FeedSink>]) {
         let waiters: Arc<dyn FeedSink> = self.questions.waiters().clone();
         let sink: Arc<dyn FeedSink> = Arc::new(FanOutSink([&[waiters, self.feeds.clone()], sinks].concat()));
@@ -217,22 +212,23 @@ impl Replication {
         }
     }
 
-    /// Follows the routes of every inbox group into `sink`, until shutdown.
+    /// Delivers the routes of every inbox group to `sink`, until shutdown.
     pub fn follow_inbox_routes(&self, sink: Arc<dyn InboxRouteSink>) {
         self.tasks.spawn(until(self.stop.clone(), Arc::clone(&self.inbox_routes).run(sink)));
     }
 
-    /// Creates the inbox groups and adopts the newest format, if all members agree. Otherwise the cluster group's leader retries.
+    /// Creates the inbox groups and adopts the newest format, if all members agree. Otherwise the cluster group's
+    /// leader retries later.
     pub fn found_inboxes(&self) -> BoxFuture<'_, ()> {
         Box::pin(format_adoption::attempt_all(&self.groups, &self.cluster))
     }
 
-    /// Hands over what this node leads, and waits a bounded time for others to lead.
+    /// Transfers the leadership of all groups that this node leads, and waits for the new leaders until a timeout.
     pub fn hand_leadership_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(leadership::resign(&self.groups))
     }
 
-    /// Ends everything: followers, proposers, groups.
+    /// Stops the feed followers, the proposers and the groups.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.presence.shutdown().await;
@@ -248,8 +244,8 @@ impl Replication {
     }
 }
 
-/// The partitions to open at the start: those placed here as far as is known, and those that have a log here, which may
-/// be needed until the cluster state says otherwise.
+/// Returns the partitions to open at startup: those placed on this node, and those that have a local log, which may be
+/// needed until the cluster state shows otherwise.
 fn present_here(groups: &Groups, known: Vec<GroupId>) -> BTreeSet<PartitionId> {
     let topology = groups.topology();
     let placed = topology.placement.iter().filter(|(_, replicas)| replicas.contains(&groups.me())).map(|(p, _)| *p);

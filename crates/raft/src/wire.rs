@@ -1,4 +1,4 @@
-//! Between the messages of `proto` and this crate's own values.
+//! Converts between the read point messages of `proto` and this crate's types.
 
 use crate::reads::read_point::{Ask, PointAnswer};
 use rollcall_proto::{ReadPoint, ReadPointAnswer, ReadPointAsk, ReadPointReply, ReadPointRequest, read_point_answer};
@@ -40,7 +40,7 @@ pub(crate) fn read_point_reply(asks: &[Ask], answers: &[PointAnswer]) -> ReadPoi
     ReadPointReply { answers }
 }
 
-/// The answers in the order of the asks; what the peer left out is unavailable.
+/// Returns one result per query, in order. A group that the peer omitted is reported as unavailable.
 pub(crate) fn point_answers(asks: &[Ask], reply: &ReadPointReply) -> Vec<PointAnswer> {
     asks.iter()
         .map(|ask| {

@@ -1,53 +1,48 @@
-//! What enters the replicated log, and what its proposer hears. Stored: variants and fields are only ever added at the
-//! end, under a new format version.
+//! The replicated commands for retained messages, and their outcomes. These types are stored on disk: add variants and
+//! fields only at the end, and only with a new format version.
 
 use rollcall_types::{Message, Owner};
 use serde::{Deserialize, Serialize};
 
-/// The retained part of one log entry: batches of any number of nodes.
+/// The changes to retained messages in one log entry, as batches from any number of nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RetainedCommand {
-    /// The limits in force, as the leader knows them; inside the command, so that all replicas use the same.
+    /// The leader's limits. They are part of the command so that all replicas apply the same limits.
     pub limits: RetainedLimits,
-    /// Operations of nodes, each batch numbered.
     pub batches: Vec<RetainedBatch>,
 }
 
-/// Bounds of one partition; 0 = off.
+/// The limits on retained messages in one partition. A value of 0 means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RetainedLimits {
-    /// Most topics with a retained message.
+    /// The maximum number of topics with a retained message.
     pub messages: u64,
-    /// Most bytes of topics, payloads and properties.
+    /// The maximum total size of topics, payloads and properties.
     pub bytes: u64,
 }
 
-/// Operations of one incarnation on this partition. The next batch is made only when the outcome of this one is known,
-/// so one number stands for all of it, and a retry is known by it.
+/// A batch of one incarnation's operations on this partition. A node sends the next batch only after it knows the
+/// outcome of the previous one, so one number per batch is enough to detect a retry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RetainedBatch {
-    /// Whose operations these are.
+    /// The node and incarnation that sent the batch.
     pub source: Owner,
-    /// Grows with each batch of the source.
+    /// The sequence number, which increases with each batch from the source.
     pub number: u64,
-    /// The operations, in order.
     pub operations: Vec<RetainedOperation>,
 }
 
-/// One change.
+/// A change to the retained message of one topic.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RetainedOperation {
-    /// The message takes the place of the one kept under its topic.
+    /// Stores the message, replacing any retained message on its topic.
     Keep(Box<Message>),
-    /// Nothing is kept under the topic any more.
-    Clear {
-        /// The topic.
-        topic: String,
-    },
+    /// Deletes the topic's retained message.
+    Clear { topic: String },
 }
 
 impl RetainedOperation {
-    /// What a publish with RETAIN asks for: an empty payload clears (MQTT-3.3.1-6).
+    /// Returns the operation for a PUBLISH with the RETAIN flag. An empty payload clears the topic (MQTT-3.3.1-6).
     #[must_use]
     pub fn of(message: &Message) -> RetainedOperation {
         if message.payload.is_empty() {
@@ -57,7 +52,6 @@ impl RetainedOperation {
         }
     }
 
-    /// The topic it is about.
     #[must_use]
     pub fn topic(&self) -> &str {
         match self {
@@ -67,24 +61,23 @@ impl RetainedOperation {
     }
 }
 
-/// What became of one operation.
+/// The result of one [`RetainedOperation`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RetainedOutcome {
-    /// The message is kept.
     Kept,
-    /// Nothing is kept under the topic.
+    /// The topic now has no retained message.
     Cleared,
-    /// Nothing changed: a limit is reached.
+    /// The operation was not applied because a limit is reached.
     Refused(RetainedRefusal),
-    /// Nothing changed: the source has gone on to a later batch, or is over.
+    /// The operation was not applied because its source has sent a later batch or has been fenced.
     Superseded,
 }
 
-/// Which limit is reached.
+/// The limit that prevented a message from being retained.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RetainedRefusal {
-    /// Topics with a retained message.
+    /// The limit on the number of topics with a retained message.
     Messages,
-    /// Bytes of retained messages.
+    /// The limit on the total size of retained messages.
     Bytes,
 }

@@ -1,9 +1,9 @@
-//! The retained messages of one partition: replicated rules, beside those of `presence` in the same log.
+//! The replicated state machine for the retained messages of one partition. It shares the partition's log with
+//! `presence`.
 //!
-//! [`RetainedState::apply`] takes a [`RetainedCommand`] and returns one [`RetainedOutcome`] for each operation;
-//! [`RetainedState::matching`] answers a topic filter page by page. Everything is deterministic: time, limits and
-//! numbers travel inside the commands. What does not belong here: which partition a topic belongs to, who may publish
-//! or subscribe, the log, and how a message reaches a client.
+//! [`RetainedState::apply`] takes a [`RetainedCommand`] and returns one [`RetainedOutcome`] per operation.
+//! [`RetainedState::matching`] returns the messages that match a topic filter, one page at a time. The state machine is
+//! deterministic: time, limits and sequence numbers are part of the commands.
 
 #![forbid(unsafe_code)]
 

@@ -1,6 +1,6 @@
-//! Which retained topics a filter matches, found by leaping over the ordered keys: where a key cannot match, the rules
-//! name the least key behind it that could, so that `a/+/b` looks at the children of `a` and not at all topics, and `#`
-//! ends with the page.
+//! Finds the retained topics that match a filter with a skip scan over the sorted keys. When a key does not match, the
+//! scan jumps to the smallest later key that could. So `a/+/b` visits only the children of `a` instead of all topics,
+//! and a scan for `#` stops when the page is full.
 
 use crate::{
     Recent, RetainedState,
@@ -10,51 +10,52 @@ use rollcall_types::{ClusterTime, Message};
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 
-/// Bounds of one page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PageLimits {
-    /// Most messages.
+    /// The maximum number of messages in a page.
     pub messages: usize,
-    /// Bytes of messages at which the page ends; it may pass this by its last message.
+    /// The total message size at which a page ends. The last message may take the page over this limit.
     pub bytes: usize,
-    /// Most keys looked at.
+    /// The maximum number of keys scanned for a page.
     pub looks: usize,
 }
 
-/// Where the next page begins.
+/// The position at which the next page starts.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RetainedCursor(String);
 
 impl RetainedCursor {
-    /// Behind this topic.
+    /// Returns a cursor that starts directly after this topic.
     #[must_use]
     pub fn behind(topic: &str) -> Self {
         RetainedCursor(behind(&key_of(topic)))
     }
 }
 
-/// A part of the answer.
+/// One page of the retained messages that match a filter.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Page {
-    /// Messages with RETAIN set and with what is left of their expiry, in order of their topics' levels.
+    /// The messages, sorted by topic level, with RETAIN set and with their remaining expiry interval.
     pub messages: Vec<Message>,
-    /// Where the next page begins; `None` when this was the last.
+    /// The cursor for the next page, or `None` if this is the last page.
     pub next: Option<RetainedCursor>,
-    /// Those of the messages that were kept a moment ago, in order. Sent behind the page: earlier releases have none.
+    /// Identifies the recently stored messages, in page order. Nodes send this list after the encoded page, because
+    /// earlier releases do not have the field.
     #[serde(skip)]
     pub recent: Vec<Recent>,
 }
 
 enum Look {
     Matches,
-    /// The least key that could match.
+    /// The key does not match. Contains the smallest later key that could match.
     NotBefore(String),
-    /// No key behind this one matches.
+    /// Neither this key nor any later key matches.
     Done,
 }
 
 impl RetainedState {
-    /// The messages whose topics the filter matches at `now`, from `from` on. The filter is a valid one and not shared.
+    /// Returns a page of the messages that match `filter` and have not expired at `now`, starting at `from`. The filter
+    /// must be valid and must not be a shared subscription.
     #[must_use]
     pub fn matching(&self, filter: &str, from: Option<&RetainedCursor>, now: ClusterTime, limits: PageLimits) -> Page {
         let levels: Vec<&str> = filter.split('/').collect();
@@ -96,17 +97,17 @@ impl RetainedState {
 fn look(filter: &[&str], key: &str) -> Look {
     let hidden = key.starts_with('$') && matches!(filter.first(), Some(&("+" | "#")));
     if hidden {
-        return Look::NotBefore("%".to_owned()); // MQTT-4.7.2-1: the character behind `$`
+        return Look::NotBefore("%".to_owned()); // MQTT-4.7.2-1: `%` is the character after `$`
     }
-    // The length of the levels of the key that agree so far, without the separator behind them.
+    // The byte length of the key's levels that have matched so far, excluding the trailing separator.
     let mut agreed = 0;
     let mut key_levels = key.split(SEPARATOR);
     for (depth, &wanted) in filter.iter().enumerate() {
         if wanted == "#" {
-            return Look::Matches; // also the parent level itself
+            return Look::Matches; // `#` also matches the parent level
         }
         let Some(level) = key_levels.next() else {
-            // The key ends before the filter does.
+            // The key has fewer levels than the filter.
             return match wanted {
                 "+" => Look::NotBefore(behind(key)),
                 exact => Look::NotBefore(format!("{key}{SEPARATOR}{exact}")),
@@ -124,7 +125,7 @@ fn look(filter: &[&str], key: &str) -> Look {
         agreed += level.len() + usize::from(depth > 0);
     }
     if key_levels.next().is_some() {
-        // The key goes on below what the filter ends with.
+        // The key has more levels than the filter.
         return Look::NotBefore(behind_subtree(key.get(..agreed).unwrap_or_default()));
     }
     Look::Matches

@@ -1,28 +1,28 @@
-//! Which messages were kept a moment ago: whoever subscribed just before gets them live as well, and they are not to come
-//! twice. What does not belong here: how long that is waited for.
+//! Identifies retained messages that were stored very recently. A client that subscribed just before also receives such
+//! a message as a live publish, and must not get it twice.
 
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 
-/// Milliseconds for which a page says how old a message is.
+/// A page reports the age of messages that are younger than this many milliseconds.
 pub const RECENT_MS: u64 = 1000;
 
-/// A message of a page that was kept less than [`RECENT_MS`] ago.
+/// Identifies a message in a page that was stored less than [`RECENT_MS`] ago.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Recent {
-    /// Its place among the messages of the page.
+    /// The index of the message in the page.
     pub place: u32,
-    /// Milliseconds since it entered the log.
+    /// The milliseconds since the message was written to the log.
     pub ago_ms: u32,
 }
 
-/// When a message was kept, for a replica that saw it in the log. One that has it from a snapshot takes it for old, so that
-/// this is no part of what replicas agree on.
+/// The time at which a message was stored. Only a replica that applied the log entry knows it; a message from a
+/// snapshot counts as old. Replicas can therefore differ in this value, and comparisons ignore it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct KeptAt(pub(crate) ClusterTime);
 
 impl KeptAt {
-    /// `None` when it is no longer recent.
+    /// Returns the message's age, or `None` if it is at least [`RECENT_MS`].
     pub(crate) fn ago_ms(self, now: ClusterTime) -> Option<u32> {
         u32::try_from(now.since(self.0)).ok().filter(|ago| u64::from(*ago) < RECENT_MS)
     }

@@ -1,11 +1,11 @@
-//! What a new cluster's partition takes over from a backup of another's: messages as they were kept, with the time at
-//! which they expire.
+//! Restores retained messages from a backup into a partition of a new cluster. Messages keep their original expiry
+//! time.
 
 use crate::{RetainedState, state::Kept};
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 
-/// One message out of a backup.
+/// A retained message from a backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RestoredMessage {
     key: Box<str>,
@@ -13,12 +13,14 @@ pub struct RestoredMessage {
 }
 
 impl RetainedState {
-    /// The messages as another cluster takes them over. Whose batches they came with does not matter there.
+    /// Returns the messages to restore into another cluster. The batch numbers of the nodes are dropped, because they
+    /// mean nothing there.
     pub fn into_restored(self) -> impl Iterator<Item = RestoredMessage> {
         self.topics.into_iter().map(|(key, kept)| RestoredMessage { key, kept })
     }
 
-    /// Takes over messages, but for those that have expired by `at`. Limits do not count: they were kept before.
+    /// Stores messages from a backup, except those that have expired by `at`. Limits are not checked, because the
+    /// messages were already accepted once.
     pub fn restore(&mut self, at: ClusterTime, messages: Vec<RestoredMessage>) {
         for RestoredMessage { key, kept } in messages {
             if !kept.is_over(at) {

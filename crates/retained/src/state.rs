@@ -1,6 +1,6 @@
-//! The replicated state and the door to it: [`RetainedState::apply`].
+//! The replicated state of retained messages. [`RetainedState::apply`] applies commands to it.
 //!
-//! A snapshot is this struct, serialized; what can be reckoned from the rest is not stored.
+//! A snapshot is the serialized struct, without the fields that can be derived from the others.
 
 use crate::{
     RetainedBatch, RetainedCommand, RetainedLimits, RetainedOperation, RetainedOutcome, RetainedRefusal,
@@ -11,11 +11,11 @@ use rollcall_types::{ClusterTime, Incarnation, Message, MessageProperties, NodeI
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most expired messages that one log entry removes. They are hidden from the moment they expire; this only says how
-/// fast their memory comes back.
+/// The maximum number of expired messages that one log entry removes. Expired messages are hidden immediately, so this
+/// only limits how fast their memory is freed.
 pub const EXPIRED_PER_ENTRY_MAX: usize = 256;
 
-/// What a message counts beside its texts and payload.
+/// The bytes counted for each message in addition to its strings and payload.
 const FIXED_BYTES: usize = 64;
 
 const MS_PER_S: u64 = 1000;
@@ -25,24 +25,24 @@ const MS_PER_S: u64 = 1000;
 #[serde(from = "Stored")]
 pub struct RetainedState {
     pub(crate) topics: BTreeMap<Box<str>, Box<Kept>>,
-    /// The last batch of each node, so that a retry is answered and not applied again.
+    /// The last batch from each node, so that a retry gets the same outcomes and is not applied again.
     sources: BTreeMap<NodeId, Source>,
-    /// What the limit of bytes counts.
+    /// The total message size that counts towards the byte limit.
     #[serde(skip)]
     bytes: u64,
-    /// Keys of messages that expire, by when.
+    /// The keys of the messages that have an expiry, sorted by expiry time.
     #[serde(skip)]
     expiring: BTreeSet<(ClusterTime, Box<str>)>,
 }
 
-/// As it is stored.
+/// The serialized fields of [`RetainedState`].
 #[derive(Deserialize)]
 struct Stored {
     topics: BTreeMap<Box<str>, Box<Kept>>,
     sources: BTreeMap<NodeId, Source>,
 }
 
-/// One message without its topic, which is its key.
+/// A retained message without its topic, which is the map key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Kept {
     payload: Box<[u8]>,
@@ -61,8 +61,8 @@ struct Source {
 }
 
 impl RetainedState {
-    /// Applies one entry's part: first what has expired by `at` goes, a bounded number of them, then the batches in
-    /// order. Of a source that `is_over` nothing is applied. Never fails.
+    /// Applies one log entry's command: removes a limited number of messages that have expired by `at`, then applies
+    /// the batches in order. Skips any batch for whose source `is_over` returns true.
     pub fn apply(
         &mut self,
         at: ClusterTime,
@@ -78,7 +78,7 @@ impl RetainedState {
         batches.into_iter().map(apply).collect()
     }
 
-    /// Removes what has expired by `at`, at most [`EXPIRED_PER_ENTRY_MAX`].
+    /// Removes up to [`EXPIRED_PER_ENTRY_MAX`] messages that have expired by `at`.
     pub fn expire(&mut self, at: ClusterTime) {
         for _ in 0..EXPIRED_PER_ENTRY_MAX {
             match self.expiring.first() {
@@ -133,7 +133,7 @@ impl RetainedState {
         }
     }
 
-    /// The message takes the place of the one under this key.
+    /// Stores a message, replacing any existing message under this key.
     pub(crate) fn put(&mut self, key: Box<str>, kept: Box<Kept>) {
         self.remove(&key);
         self.enter(&key, &kept);
@@ -149,7 +149,7 @@ impl RetainedState {
         }
     }
 
-    /// Counts a message that is about to be kept.
+    /// Adds a message that is about to be stored to the byte total and the expiry index.
     fn enter(&mut self, key: &str, kept: &Kept) {
         self.bytes = self.bytes.saturating_add(kept.weight(key) as u64);
         if let Some(due) = kept.expires_at {
@@ -157,31 +157,31 @@ impl RetainedState {
         }
     }
 
-    /// Whether there was never anything to remember: such a state need not be stored.
+    /// Returns true if the state has no messages and has never applied a batch. Such a state need not be stored.
     #[must_use]
     pub fn is_untouched(&self) -> bool {
         self.topics.is_empty() && self.sources.is_empty()
     }
 
-    /// When the first message expires; with that a log entry is worth its while, to give the memory back.
+    /// Returns the earliest expiry time. After that time, writing a log entry frees memory.
     #[must_use]
     pub fn next_expiry(&self) -> Option<ClusterTime> {
         self.expiring.first().map(|(due, _)| *due)
     }
 
-    /// How many topics have a message, expired ones that are not removed yet included.
+    /// Returns the number of topics with a retained message, including expired messages that are not removed yet.
     #[must_use]
     pub fn len(&self) -> usize {
         self.topics.len()
     }
 
-    /// Whether no topic has a message.
+    /// Returns true if no topic has a retained message.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.topics.is_empty()
     }
 
-    /// What the limit of bytes counts.
+    /// Returns the total message size that counts towards the byte limit.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
@@ -211,12 +211,11 @@ impl Kept {
         }
     }
 
-    /// Whether it has expired by `now`.
     pub(crate) fn is_over(&self, now: ClusterTime) -> bool {
         self.expires_at.is_some_and(|due| due <= now)
     }
 
-    /// The message as it is at `now`: with what is left of its expiry, rounded up, or nothing when it is over.
+    /// Returns the message with its remaining expiry interval at `now`, rounded up, or `None` if it has expired.
     pub(crate) fn at(&self, key: &str, now: ClusterTime) -> Option<Message> {
         let mut properties = self.properties.clone();
         if let Some(due) = self.expires_at {
@@ -227,7 +226,7 @@ impl Kept {
         Some(Message { topic: topic_of(key), payload, qos: self.qos, retain: true, properties })
     }
 
-    /// What it counts against the limit of bytes.
+    /// Returns the size that this message counts towards the byte limit.
     pub(crate) fn weight(&self, key: &str) -> usize {
         let MessageProperties { content_type, response_topic, correlation_data, user, .. } = &self.properties;
         let texts: usize = [content_type, response_topic].into_iter().flatten().map(String::len).sum();

@@ -1,23 +1,21 @@
-//! Who of several gets all that is about one client: the same one whoever asks, as long as they are the same several, and
-//! when one comes or goes, only what it gets or got moves (rendezvous hashing).
+//! Rendezvous hashing of client ids. Every node that knows the same candidates assigns a client to the same one. When a
+//! candidate joins or leaves, only the clients that it gains or loses are reassigned.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Seed of the hash of a client id.
 const SEED: u64 = 0;
 
-/// What all nodes make of a client id.
+/// The hash of a client id, which is the same on all nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Affinity(u64);
 
 impl Affinity {
-    /// Of this client.
     #[must_use]
     pub fn of(client_id: &str) -> Affinity {
         Affinity(xxh3_64_with_seed(client_id.as_bytes(), SEED))
     }
 
-    /// How much this candidate is drawn to it: the one with the greatest number gets it.
+    /// Returns the candidate's score for this client. The candidate with the highest score is selected.
     #[must_use]
     pub fn to(self, candidate: &[u8]) -> u64 {
         xxh3_64_with_seed(candidate, self.0)

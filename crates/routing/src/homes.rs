@@ -1,5 +1,5 @@
-//! Where the members of one shared group are. A member with an inbox counts at its node for messages of QoS 0, and at its
-//! inbox group for the others.
+//! The destinations (nodes and inbox groups) that have members of one shared subscription. A member with an inbox
+//! counts at its node for QoS 0 messages, and at its inbox group for QoS 1 and 2.
 
 use crate::{routes::Members, shared::Group};
 use rollcall_types::{Home, QoS};
@@ -11,7 +11,7 @@ pub(crate) struct Homes {
 }
 
 impl Homes {
-    /// Those among which a message of this QoS finds its member.
+    /// Returns the candidate destinations for a message with this QoS.
     pub(crate) fn at(&self, qos: QoS) -> &Group<Home> {
         if qos == QoS::AtMostOnce { &self.qos_0 } else { &self.qos_1_and_2 }
     }

@@ -1,14 +1,13 @@
-//! Who wants which message: the subscriptions of one node, and the routes of all.
+//! Finds the recipients of a message, using this node's subscriptions and the routes of the whole cluster.
 //!
-//! [`SubscriptionTable`] maps topic filters to the sessions that subscribed to them and finds all subscriptions that a
-//! topic name matches (MQTT 5.0, 4.7). It is generic over what names a session and over what a subscription carries,
-//! and its answers come in a fixed order.
+//! [`SubscriptionTable`] maps topic filters to subscribed sessions and finds all subscriptions that match a topic name
+//! (MQTT 5.0, 4.7). It is generic over the session key and the subscription options, and returns matches in a
+//! deterministic order.
 //!
-//! [`OwnRoutes`] is what a node announces of its interests, [`PeerRoutes`] what it knows of theirs, and a
-//! [`Group`] chooses the member of a shared subscription that gets a message.
+//! [`OwnRoutes`] holds the routes that this node announces, and [`PeerRoutes`] holds the routes that other nodes have
+//! announced. A [`Group`] selects the member of a shared subscription that receives a message.
 //!
-//! The grammar of names and filters is checked with the functions of `types`, passed on here. What does not belong
-//! here: permissions, sessions' queues, the way from node to node.
+//! The functions that validate topic names and filters are re-exported from the `types` crate.
 
 #![forbid(unsafe_code)]
 

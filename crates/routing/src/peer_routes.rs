@@ -1,7 +1,8 @@
-//! The routes of the other nodes and of the inbox groups as this node knows them, and who wants a message.
+//! This node's view of the routes of other nodes and of inbox groups, used to find the destinations of a message.
 //!
-//! A peer whose routes are not known is taken to want everything: a node that has just started must not lose what it
-//! accepts. Each peer's routes belong to one incarnation; a newer one starts afresh, and a fenced one's are dropped.
+//! A peer whose routes are unknown is assumed to match every topic, so that a node that has just started does not lose
+//! the messages it accepts. A peer's routes belong to one incarnation: a newer incarnation replaces them, and a fence
+//! drops them.
 
 use crate::{
     Affinity, Draw, Group, Route, RouteChange, RouteDigest, RouteSnapshot, Strategy, SubscriptionTable, filter_matches,
@@ -15,15 +16,15 @@ use std::{
     sync::Arc,
 };
 
-/// The outcome of a peer's announcement.
+/// The result of processing a peer's route announcement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub enum UpdateOutcome {
-    /// It is known now, or was already.
+    /// The announcement was applied, or was already known.
     Known,
-    /// Something before it is missing or differs: ask for all routes.
+    /// An earlier change is missing or the routes differ. The caller must request a full snapshot.
     Missing,
-    /// It is of an incarnation that is over.
+    /// The announcement comes from an ended incarnation or an unknown node.
     Over,
 }
 
@@ -31,16 +32,16 @@ pub enum UpdateOutcome {
 #[derive(Clone, Debug, Default)]
 pub struct PeerRoutes {
     peers: BTreeMap<NodeId, Peer>,
-    /// With whether only messages of QoS 0 are wanted.
+    /// The peers' routes. The value is true if the route matches only QoS 0 messages.
     table: SubscriptionTable<Interest, bool>,
-    /// Each with the whole text of its shared group, if it is shared.
+    /// The inbox groups' routes. The key includes the full filter of a shared subscription.
     inboxes: SubscriptionTable<(InboxGroup, Option<Arc<str>>), ()>,
-    /// Members by home, this node's included.
+    /// The members of each shared subscription by destination, including this node.
     groups: BTreeMap<Arc<str>, Homes>,
     me: NodeId,
 }
 
-/// Who has a route: a node, for itself or as home of some members of a shared group (named by its whole text).
+/// The key of a route: the node, and the full filter if the route is for a shared subscription.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Interest {
     node: NodeId,
@@ -49,44 +50,43 @@ struct Interest {
 
 #[derive(Clone, Debug, Default)]
 struct Peer {
-    /// The incarnation that serves, or may soon.
+    /// The incarnation that is serving or about to serve.
     alive: Option<Incarnation>,
-    /// Incarnations up to this one are over.
+    /// Incarnations up to and including this one have ended.
     fenced: Incarnation,
     incarnation: Incarnation,
-    /// Number of the last change; `None` until its routes were announced.
+    /// Sequence number of the last applied change; `None` until the peer has announced its routes.
     sequence: Option<u64>,
     digest: u64,
     shared: BTreeMap<Arc<str>, Members>,
 }
 
-/// Who of the other nodes and the inbox groups wants a message.
+/// The other nodes, inbox groups and shared subscriptions that match a message.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Interested {
-    /// Nodes with plain subscriptions, or whose routes are not known.
+    /// Nodes that have a matching non-shared subscription or whose routes are unknown.
     pub nodes: BTreeSet<NodeId>,
-    /// Those of them whose routes are not known.
+    /// The subset of `nodes` whose routes are unknown.
     pub unannounced: BTreeSet<NodeId>,
-    /// Inbox groups with plain subscriptions.
+    /// Inbox groups that have a matching non-shared subscription.
     pub inboxes: BTreeSet<InboxGroup>,
-    /// Shared groups with members there, by their whole text.
+    /// The full filters of matching shared subscriptions that have members on other nodes or in inbox groups.
     pub groups: BTreeSet<Arc<str>>,
 }
 
 impl PeerRoutes {
-    /// No peers.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Which node this is, so that all choose alike by the hash of a client.
+    /// Sets this node's id, which hash-based selection needs to give the same result on all nodes.
     pub fn identify(&mut self, me: NodeId) {
         self.me = me;
     }
 
-    /// The peers there are, with the incarnations that serve, or may soon. What others announced is dropped, earlier
-    /// incarnations are over, and one that serves wants everything until it announces.
+    /// Sets the peers and their current incarnations. Drops the routes of unlisted nodes and fences earlier
+    /// incarnations. A serving peer matches every topic until it announces its routes.
     pub fn set_peers(&mut self, peers: &BTreeMap<NodeId, Option<Incarnation>>) {
         let gone: Vec<NodeId> = self.peers.keys().filter(|node| !peers.contains_key(node)).copied().collect();
         for node in gone {
@@ -101,7 +101,8 @@ impl PeerRoutes {
         }
     }
 
-    /// Incarnations of a node up to this one are over: their routes are dropped, and nothing is kept for them.
+    /// Marks the node's incarnations up to and including `up_to` as ended. Their routes are dropped, and they match no
+    /// messages.
     pub fn fence(&mut self, node: NodeId, up_to: Incarnation) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.fenced = peer.fenced.max(up_to);
@@ -110,7 +111,7 @@ impl PeerRoutes {
         }
     }
 
-    /// What is known of a peer counts no more: it wants everything until it announces all its routes again.
+    /// Discards a peer's routes. The peer matches every topic until it sends a new snapshot.
     pub fn unlearn(&mut self, node: NodeId) {
         self.forget(node);
     }
@@ -156,7 +157,8 @@ impl PeerRoutes {
         UpdateOutcome::Known
     }
 
-    /// Compares a peer's digest with its known routes. Changes in flight do not matter: announcements arrive in order.
+    /// Compares a peer's digest with its known routes. In-flight changes cause no mismatch, because announcements
+    /// arrive in order.
     pub fn compare(&self, from: NodeId, received: RouteDigest) -> UpdateOutcome {
         let Some(peer) = self.peers.get(&from) else { return UpdateOutcome::Over };
         if received.incarnation < peer.incarnation || received.incarnation <= peer.fenced {
@@ -172,13 +174,13 @@ impl PeerRoutes {
         }
     }
 
-    /// Whether the peer's routes are known, in this incarnation or a later one.
+    /// Returns true if the peer's routes are known for this incarnation or a later one.
     #[must_use]
     pub fn knows(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.sequence.is_some() && peer.incarnation >= incarnation)
     }
 
-    /// Who wants a message with this topic.
+    /// Returns the destinations that match a message with this topic and QoS.
     #[must_use]
     pub fn interested(&self, topic: &str, qos: QoS) -> Interested {
         let unknown = |(node, peer): (&NodeId, &Peer)| {
@@ -210,14 +212,15 @@ impl PeerRoutes {
         interested
     }
 
-    /// The members of a shared group on this node, as announced to peers; 0: none any more. Other filters change nothing.
+    /// Sets this node's member counts for a shared subscription, as announced to peers. Counts of 0 remove the node.
+    /// Ignores non-shared filters.
     pub fn set_own(&mut self, group: &str, count: u32, away: bool, qos_0_only: u32) {
         if split_shared(group).is_some() {
             self.set_members(&group.into(), Home::Here, Members { count, away, qos_0_only });
         }
     }
 
-    /// A route of an inbox group from now on; with a count of 0 it goes.
+    /// Sets a route of an inbox group. A count of 0 removes the route.
     pub fn set_of_inboxes(&mut self, inboxes: InboxGroup, filter: &str, count: u32, away: bool) {
         let (group, filter) = split_shared(filter).map_or((None, filter), |(_, bare)| (Some(Arc::from(filter)), bare));
         if let Some(group) = &group {
@@ -230,7 +233,8 @@ impl PeerRoutes {
         }
     }
 
-    /// The shared groups with members on this node that a message with this topic is for. Looks at every group there is.
+    /// Returns the shared subscriptions that match the topic and have members on this node. Scans all shared
+    /// subscriptions.
     pub fn own_groups(&self, topic: &str, qos: QoS) -> impl Iterator<Item = &Arc<str>> {
         let matches = move |group: &str| split_shared(group).is_some_and(|(_, filter)| filter_matches(filter, topic));
         self.groups
@@ -239,13 +243,13 @@ impl PeerRoutes {
             .map(|(text, _)| text)
     }
 
-    /// The members of a shared group by home, for messages of this QoS.
+    /// Returns the members of a shared subscription by destination, for messages with this QoS.
     #[must_use]
     pub fn group(&self, group: &str, qos: QoS) -> Option<&Group<Home>> {
         self.groups.get(group).map(|homes| homes.at(qos))
     }
 
-    /// Chooses a home for a shared group among those with members that were not tried for this message.
+    /// Selects a destination that has members of the shared subscription and is not in `tried`.
     #[must_use]
     pub fn choose(
         &self,
@@ -259,7 +263,8 @@ impl PeerRoutes {
         self.group(group, qos)?.choose_ranked(strategy, draw, tried, node)
     }
 
-    /// The home whose members of a shared group get all that is about one client; `me` is this node.
+    /// Returns the destination whose members of the shared subscription receive all messages about one client. `me` is
+    /// this node.
     #[must_use]
     pub fn keeper(&self, group: &str, of: Affinity, me: NodeId) -> Option<Home> {
         let name = |home: &Home| name_of(*home, me);
@@ -303,7 +308,7 @@ impl PeerRoutes {
         }
     }
 
-    /// Drops what is known of a peer's routes.
+    /// Drops all known routes of a peer.
     fn forget(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let shared = std::mem::take(&mut peer.shared);
@@ -317,7 +322,7 @@ impl PeerRoutes {
     }
 }
 
-/// What all nodes call a home.
+/// Returns an id for the destination that is the same on all nodes.
 fn name_of(home: Home, me: NodeId) -> u64 {
     match home {
         Home::Here => me.0,

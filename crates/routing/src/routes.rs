@@ -1,57 +1,58 @@
-//! What a node announces of its interests: routes, each with how many of its subscriptions it stands for.
+//! The routes that this node announces to its peers, each with its number of subscriptions.
 //!
-//! A route is a topic filter as clients write it, `$share/group/filter` included. For a plain filter only its coming and
-//! going is announced; for a shared one each change of the number of members, and whether any has a connection, since the
-//! choice depends on it. Changes are numbered from 1 in each incarnation; who misses one asks for all routes, and a digest
-//! shows whether two sides agree. What others do with it is `peer_routes.rs`.
+//! A route is a topic filter as clients write it, including `$share/group/filter`. For a non-shared filter, the node
+//! announces only whether it has subscribers and whether they all want only QoS 0. For a shared filter, it announces
+//! every change in the member count and whether any member is connected, because member selection depends on both.
+//!
+//! Changes are numbered from 1 in each incarnation. A peer that misses a change requests a snapshot, and digests show
+//! whether two nodes agree. `peer_routes.rs` is the receiving side.
 
 use rollcall_types::Incarnation;
 use std::{collections::BTreeMap, ops::Bound};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// One change of a node's interest.
+/// One change to a node's routes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RouteChange {
-    /// The incarnation whose interest it is.
     pub incarnation: Incarnation,
-    /// Its number, from 1 without a gap.
+    /// Sequence number of the change. Numbers start at 1 and have no gaps.
     pub sequence: u64,
-    /// What it is from now on.
+    /// The new state of the route.
     pub route: Route,
 }
 
-/// One route. With both counts at 0 it is gone.
+/// One route. If both counts are 0, the route is removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Route {
-    /// The filter, shared ones with their `$share/group/`.
+    /// The topic filter, including the `$share/group/` prefix of a shared subscription.
     pub filter: String,
-    /// Subscriptions that want messages of any QoS. For a shared filter those with a connection, if there is any.
+    /// The number of subscriptions that match messages of any QoS. For a shared filter with connected members, only
+    /// those count.
     pub count: u32,
-    /// A shared filter none of whose members has a connection: members elsewhere come first.
+    /// True for a shared filter with no connected member on this node. Connected members elsewhere are preferred.
     pub away: bool,
-    /// Further subscriptions, all with a connection, that want only messages of QoS 0: an inbox brings them the rest.
+    /// The number of additional, connected subscriptions that match only QoS 0 messages. They receive other messages
+    /// through their inboxes.
     pub qos_0_only: u32,
 }
 
-/// All routes of a node at one place in the order of its changes.
+/// All routes of a node as of one sequence number.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RouteSnapshot {
-    /// The incarnation whose interest it is.
     pub incarnation: Incarnation,
-    /// The number of the last change in it.
+    /// Sequence number of the last included change.
     pub sequence: u64,
-    /// All routes, in order of filters.
+    /// All routes, ordered by filter.
     pub routes: Vec<Route>,
 }
 
-/// What a node's routes are, in short.
+/// A summary of a node's routes, used to detect divergence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RouteDigest {
-    /// The incarnation whose interest it is.
     pub incarnation: Incarnation,
-    /// The number of the last change in it.
+    /// Sequence number of the last included change.
     pub sequence: u64,
-    /// A hash of all routes, in whatever order they came.
+    /// An order-independent hash of all routes.
     pub digest: u64,
 }
 
@@ -61,11 +62,11 @@ pub struct OwnRoutes {
     incarnation: Incarnation,
     sequence: u64,
     digest: u64,
-    /// By filter.
+    /// Subscription counts by filter.
     routes: BTreeMap<String, Members>,
 }
 
-/// The subscriptions with one filter.
+/// The subscription counts for one filter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Members {
     pub(crate) count: u32,
@@ -74,7 +75,7 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// What peers know of a plain filter that somebody has.
+    /// Returns the counts that are announced for a non-shared filter with at least one subscriber.
     pub(crate) fn plain(qos_0_only: bool) -> Self {
         Members { count: u32::from(!qos_0_only), away: false, qos_0_only: u32::from(qos_0_only) }
     }
@@ -85,18 +86,19 @@ impl Members {
 }
 
 impl OwnRoutes {
-    /// No routes, in an incarnation that serves nobody.
+    /// Creates an empty route set with a placeholder incarnation that serves no clients.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A new incarnation begins: its sessions, and with them its routes, start afresh.
+    /// Starts a new incarnation with no routes.
     pub fn begin(&mut self, incarnation: Incarnation) {
         *self = OwnRoutes { incarnation, ..OwnRoutes::default() };
     }
 
-    /// A new incarnation begins with the routes there are, as of sessions that outlive connections. To be announced whole.
+    /// Starts a new incarnation that keeps the existing routes, such as those of persistent sessions. The caller must
+    /// announce a full snapshot.
     pub fn go_on(&mut self, incarnation: Incarnation) {
         self.incarnation = incarnation;
         self.sequence = 0;
@@ -107,35 +109,35 @@ impl OwnRoutes {
         self.step(filter, qos_0_only, 1)
     }
 
-    /// One subscription less with this filter; what to announce, if anything. One that is not there changes
-    /// nothing.
+    /// Removes a subscription and returns the change to announce, if any. Has no effect if there is no such
+    /// subscription.
     pub fn remove(&mut self, filter: &str, qos_0_only: bool) -> Option<RouteChange> {
         self.step(filter, qos_0_only, -1)
     }
 
-    /// The members of a shared filter from now on: those with a connection, or else all of them, who are away. What to
-    /// announce, if anything.
+    /// Sets the member counts of a shared filter and returns the change to announce, if any. `count` is the number of
+    /// connected members, or the number of offline members if none is connected.
     pub fn set_members(&mut self, filter: &str, count: u32, away: bool, qos_0_only: u32) -> Option<RouteChange> {
         self.set(filter, Members { count, away: away && count > 0, qos_0_only })
     }
 
-    /// Subscriptions with this filter.
+    /// Returns the number of subscriptions with this filter.
     #[must_use]
     pub fn count(&self, filter: &str) -> u32 {
         self.routes.get(filter).map_or(0, |members| members.total())
     }
 
-    /// The next filters behind `after` that begin with `prefix`, each with its subscriptions.
+    /// Returns the filters that start with `prefix` and sort after `after`, each with its subscription count.
     pub fn following<'r>(&'r self, prefix: &'r str, after: &'r str) -> impl Iterator<Item = (&'r str, u32)> {
         let from = if after >= prefix { Bound::Excluded(after) } else { Bound::Included(prefix) };
-        // Of an empty `after` nothing is excluded: a filter is never empty.
+        // An empty `after` excludes nothing, because filters are never empty.
         let behind = self.routes.range::<str, _>((from, Bound::Unbounded));
         behind
             .take_while(move |(filter, _)| filter.starts_with(prefix))
             .map(|(f, members)| (f.as_str(), members.total()))
     }
 
-    /// All there is, for a peer that knows nothing or has missed something.
+    /// Returns all routes, for a peer that is new or has missed a change.
     #[must_use]
     pub fn snapshot(&self) -> RouteSnapshot {
         let to_route = |(filter, members): (&String, &Members)| route(filter, announced_members(filter, *members));
@@ -146,19 +148,18 @@ impl OwnRoutes {
         }
     }
 
-    /// For a peer to compare.
+    /// Returns a digest that a peer can compare with its copy of the routes.
     #[must_use]
     pub fn digest(&self) -> RouteDigest {
         RouteDigest { incarnation: self.incarnation, sequence: self.sequence, digest: self.digest }
     }
 
-    /// Filters that somebody subscribed to.
+    /// Returns the number of filters that have subscribers.
     #[must_use]
     pub fn len(&self) -> usize {
         self.routes.len()
     }
 
-    /// Nobody subscribed to anything.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.routes.is_empty()
@@ -200,7 +201,7 @@ fn announced_members(filter: &str, members: Members) -> Members {
     }
 }
 
-/// A route's part in the digest; 0 for none.
+/// Returns a route's contribution to the digest, or 0 if the route has no subscriptions.
 pub(crate) fn hash_of(filter: &str, Members { count, away, qos_0_only }: Members) -> u64 {
     let seed = u64::from(count) | u64::from(away) << 32 | u64::from(qos_0_only) << 33;
     if count == 0 && qos_0_only == 0 { 0 } else { xxh3_64_with_seed(filter.as_bytes(), seed) }

@@ -1,9 +1,9 @@
-//! Shared subscriptions: which member of a group gets a message (MQTT 5.0, 4.8.2).
+//! Selects the member of a shared subscription that receives a message (MQTT 5.0, 4.8.2).
 //!
-//! The choice is made twice with the same rule. The publisher's node chooses a node among those with members, each as
-//! likely as it has members, those without a connection where no others are left; that node chooses one of its own. When
-//! the chosen one goes before it has taken charge, the choice is made again without it: [`Group::choose`] takes those that
-//! were tried. What does not belong here: queues, links, and who is notified.
+//! Selection happens in two steps with the same strategy. The publisher's node selects a node, weighted by member
+//! count; nodes with only offline members are selected only if no others remain. That node then selects one of its own
+//! members. If the selected node or member disappears before it accepts the message, the selection is repeated without
+//! it: [`Group::choose`] takes the set of candidates already tried.
 
 use crate::Affinity;
 use std::{
@@ -12,28 +12,27 @@ use std::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Members beyond this one that a node has of a group make it no more likely to be the keeper of a client.
+/// Caps a node's weight in rendezvous hashing. Additional members do not make the node more likely to be selected.
 const DRAWS_MAX: u32 = 64;
 
-/// How a member is chosen.
+/// How a member of a shared subscription is selected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Strategy {
-    /// One after the other.
     #[default]
     RoundRobin,
-    /// By chance.
     Random,
-    /// By the publishing client: the same one as long as the members are the same.
+    /// Hashes the publisher's client id, which selects the same member as long as the membership is unchanged.
     HashOfClient,
 }
 
-/// What [`Strategy::HashOfClient`] goes by. Nodes send it to each other, so it is the same on all of them.
+/// Returns the hash that [`Strategy::HashOfClient`] uses. Nodes send it to each other, so all must compute it the same
+/// way.
 #[must_use]
 pub fn hash_of_client(client_id: &str) -> u64 {
     xxh3_64(client_id.as_bytes())
 }
 
-/// What a choice may depend on.
+/// The inputs that a selection strategy may use.
 #[derive(Clone, Copy, Debug)]
 pub struct Draw {
     /// A random number, for [`Strategy::Random`].
@@ -42,11 +41,12 @@ pub struct Draw {
     pub client_hash: u64,
 }
 
-/// One group as one node sees it. `M` names a member: a node with some members, or a session.
+/// One node's view of a shared subscription. `M` identifies a member: either a destination with several subscribers, or
+/// a session.
 #[derive(Debug)]
 pub struct Group<M> {
     members: BTreeMap<M, Member>,
-    /// Round robin's place. Whoever chooses needs no other right than to read.
+    /// The round-robin counter. It is atomic so that selection needs only a shared reference.
     turn: AtomicU64,
 }
 
@@ -69,12 +69,12 @@ impl<M: Clone> Clone for Group<M> {
 }
 
 impl<M: Ord + Clone> Group<M> {
-    /// Sets how many members this one stands for; with 0 it goes.
+    /// Sets the number of subscribers that this member represents. A weight of 0 removes the member.
     pub fn set(&mut self, member: M, weight: u32) {
         self.set_all(member, weight, false);
     }
 
-    /// The same for members none of which has a connection: they are chosen where no others are left.
+    /// Like [`Group::set`], for subscribers that are all offline. They are selected only if no others remain.
     pub fn set_away(&mut self, member: M, weight: u32) {
         self.set_all(member, weight, true);
     }
@@ -88,31 +88,30 @@ impl<M: Ord + Clone> Group<M> {
         }
     }
 
-    /// No member at all.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Whether it has this member.
     #[must_use]
     pub fn has(&self, member: &M) -> bool {
         self.members.contains_key(member)
     }
 
-    /// Each member, and whether it has a connection.
+    /// Returns each member and whether it is connected.
     pub fn members(&self) -> impl Iterator<Item = (M, bool)> {
         self.members.iter().map(|(member, state)| (member.clone(), !state.away))
     }
 
-    /// Members in all.
+    /// Returns the sum of all member weights.
     #[must_use]
     pub fn weight(&self) -> u64 {
         self.members.values().map(|member| u64::from(member.weight)).sum()
     }
 
-    /// The member that gets all that is about one client, of those with a connection, if any has one; `None` when there is
-    /// none at all. `name` is what every node calls the member: each of them chooses alike while it knows of the same ones.
+    /// Selects the member that receives all messages about one client, preferring connected members. Returns `None` if
+    /// the group is empty. `name` must return the same id for a member on every node, so that nodes with the same
+    /// membership select the same member.
     pub fn keeper(&self, of: Affinity, name: impl Fn(&M) -> u64) -> Option<M> {
         let all_away = self.members.values().all(|state| state.away);
         let eligible = self.members.iter().filter(|(_, state)| all_away || !state.away);
@@ -128,13 +127,13 @@ impl<M: Ord + Clone> Group<M> {
         eligible.max_by_key(drawn).map(|(member, _)| member.clone())
     }
 
-    /// One member that was not tried for this message yet, one with a connection first; `None` when there is none.
+    /// Selects a member that is not in `tried`, preferring connected members. Returns `None` if there is none.
     pub fn choose(&self, strategy: Strategy, draw: Draw, tried: &BTreeSet<M>) -> Option<M> {
         self.choose_ranked(strategy, draw, tried, M::clone)
     }
 
-    /// The same where whoever else chooses calls the members by other names: by the hash of a client all choose alike if
-    /// `rank` is the same to all.
+    /// Like [`Group::choose`], for members whose keys differ between nodes. Hash-based selection gives the same result
+    /// on all nodes if `rank` does.
     pub fn choose_ranked<K: Ord>(
         &self,
         strategy: Strategy,

@@ -1,4 +1,4 @@
-//! The command line: every verb, with the options of those that have no folder of their own. What they do is elsewhere.
+//! Defines the subcommands and their options. Most management options are in `management/arguments.rs`.
 
 use crate::management::arguments::{
     BackupArguments, ClientsArguments, DrainArguments, JoinArguments, KickArguments, LogLevelArguments,

@@ -1,11 +1,10 @@
-//! Shell completions.
+//! `rollcall completions`: prints a shell completion script.
 
 use crate::cli::Cli;
 use clap::CommandFactory;
 use clap_complete::Shell;
 use rollcall_terminal::{failure::Failure, output};
 
-/// Prints the completion script of a shell.
 pub(crate) fn print(shell: Shell) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "rollcall", &mut script);

@@ -1,4 +1,4 @@
-//! `rollcall config`, and the way every verb gets at the configuration.
+//! Implements `rollcall config` and loads the configuration for other subcommands.
 
 use crate::{
     cli::{CheckArguments, ShowArguments},
@@ -9,7 +9,7 @@ use rollcall_terminal::{failure::Failure, output};
 use serde_json::json;
 use std::path::Path;
 
-/// Reads file and environment.
+/// Loads the configuration from the file, if one is given, and from environment variables.
 pub(crate) fn load(path: Option<&Path>) -> Result<Loaded, Failure> {
     let mut variables = Vec::new();
     for (name, value) in std::env::vars_os() {
@@ -17,7 +17,7 @@ pub(crate) fn load(path: Option<&Path>) -> Result<Loaded, Failure> {
         match value.into_string() {
             Ok(value) => variables.push((name, value)),
             Err(_) if name.starts_with("ROLLCALL_") => {
-                return Err(Failure::new(format!("the variable {name} is not UTF-8")));
+                return Err(Failure::new(format!("environment variable {name} is not valid UTF-8")));
             }
             Err(_) => {}
         }
@@ -25,7 +25,7 @@ pub(crate) fn load(path: Option<&Path>) -> Result<Loaded, Failure> {
     Config::load(path, variables).map_err(|error| Failure::of(error.sentences()))
 }
 
-/// `rollcall config check FILE`: the file as a node started here would read it.
+/// Validates the file as a node started on this machine would, including environment variables.
 pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {
     let mut warnings = Vec::new();
     let checked = load(Some(&arguments.file)).and_then(|loaded| {
@@ -45,7 +45,7 @@ pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {
     checked
 }
 
-/// `rollcall config show`: every key, its value, and where the value came from.
+/// Prints every configuration key with its value and the source of that value.
 pub(crate) fn show(arguments: &ShowArguments) -> Result<(), Failure> {
     let loaded = load(arguments.config.as_deref())?;
     let entries = loaded.entries();

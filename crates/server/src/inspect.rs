@@ -1,4 +1,4 @@
-//! `rollcall inspect`: the transitions on the disk of a node that does not run, one JSON object a line.
+//! `rollcall inspect`: prints the transitions in a stopped node's data directory, one JSON object per line.
 
 use crate::cli::InspectArguments;
 use rollcall_node::inspect::{PartitionOnDisk, partitions_on_disk};
@@ -8,7 +8,7 @@ use serde_json::json;
 /// Prints, for each partition, a line with the last log entry on this disk, then a line for each transition.
 pub(crate) fn run(arguments: &InspectArguments) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::new(format!("no runtime: {error}")))?;
+    let runtime = runtime.map_err(|error| Failure::new(format!("cannot start the runtime: {error}")))?;
     let partitions = runtime.block_on(partitions_on_disk(&arguments.data_dir));
     for partition in partitions.map_err(|error| Failure::new(error.to_string()))? {
         print(&partition, arguments.client.as_deref())?;

@@ -1,29 +1,28 @@
-//! What may be said to choose what is logged: a level, and levels for parts of the program.
+//! Validates log filter directives: a default level and per-module levels.
 //!
-//! The library that filters takes a word that is no level for the name of a part of the program: `wran` would be all of a
-//! part that does not exist, and silence for the rest, errors included. So each word is looked at here first.
+//! `EnvFilter` treats an unknown word as a module name. The typo `wran` would enable a module that does not exist and
+//! disable all other logging, including errors. So each directive is validated here first.
 
 use std::str::FromStr;
 use tracing_subscriber::filter::LevelFilter;
 
-/// What is logged where the directives speak of parts of the program only.
+/// The level for modules that no directive covers.
 const REST: &str = "info";
 
-/// The directives as the filter wants them, with a level for whatever they do not name.
-///
-/// # Errors
-/// A sentence, when one of them names no level, or there is none.
+/// Validates the directives and prepends the default level. Returns an error message if there are no directives or one
+/// lacks a valid level.
 pub(crate) fn complete(directives: &str) -> Result<String, String> {
     let given: Vec<&str> = directives.split(',').map(str::trim).filter(|directive| !directive.is_empty()).collect();
     if given.is_empty() {
-        return Err("it is empty; say error, warn, info, debug or trace".to_owned());
+        return Err("the value is empty; use error, warn, info, debug or trace".to_owned());
     }
     for directive in &given {
-        // `part=level`, or the level alone. A part may be a span with fields, which hold = as well.
+        // A directive is `target=level` or just a level. A target may be a span with fields, which also contain `=`.
         let level = directive.rsplit(['=', ']']).next().unwrap_or(directive);
         if level.is_empty() || LevelFilter::from_str(level).is_err() {
             return Err(format!(
-                "{directive:?} names no level; say error, warn, info, debug or trace, or such as info,rollcall_raft=debug"
+                "{directive:?} has no valid level; use error, warn, info, debug, trace, or directives such as \
+                 info,rollcall_raft=debug"
             ));
         }
     }

@@ -1,5 +1,5 @@
-//! The program `rollcall`: reads the command line, does one thing, and ends with 0 (done), 1 (failed) or 2 (wrong
-//! usage). What a node is lives in `rollcall-node`; here are only the ways in.
+//! The `rollcall` executable. It parses the command line, runs one subcommand, and exits with 0 (success), 1 (failure)
+//! or 2 (usage error). The node itself is implemented in `rollcall-node`.
 
 #![forbid(unsafe_code)]
 
@@ -23,12 +23,12 @@ use cli::{Cli, Command, ConfigCommand};
 use rollcall_terminal::{failure::Failure, output};
 use std::process::ExitCode;
 
-/// Messages are made on one thread and freed on another, which is slow in the C library's allocator.
+/// Messages are allocated on one thread and freed on another, which is slow with the C library's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // A wrong command line ends here, with code 2.
+    // On a usage error, this exits with code 2.
     let cli = Cli::parse();
     match run(cli.command) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,4 +1,4 @@
-//! `rollcall server`: one node, from its configuration to its drain.
+//! `rollcall server`: loads the configuration and runs one node until it has drained.
 
 use crate::{cli::ServerArguments, configuration, signals::StopRequests, telemetry};
 use rollcall_node::{Log, Node, StartError, Stopped, config::Config};
@@ -6,13 +6,13 @@ use rollcall_terminal::{failure::Failure, open_files};
 use std::{env, future::Future, os::unix::process::CommandExt as _, process::Command};
 use tokio::sync::oneshot;
 
-/// Runs a node until it is asked to stop. The first request drains it; a second one ends it at once.
+/// Runs a node until it receives a stop request. The first request drains the node; a second one stops it immediately.
 pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
-    // Asked first: once the file is replaced, the system names one that is deleted.
+    // Read the path at startup: after the executable is replaced, the OS reports the path of a deleted file.
     let program = env::current_exe();
     match run_once(arguments)? {
         Stopped::ForGood => Ok(()),
-        // In place, so that it needs no supervisor and keeps its process id.
+        // Restart with `exec`, which needs no supervisor and keeps the process id.
         Stopped::ForRestart => {
             let error =
                 program.map_or_else(|error| error, |program| Command::new(program).args(env::args_os().skip(1)).exec());
@@ -28,10 +28,11 @@ fn run_once(arguments: &ServerArguments) -> Result<Stopped, Failure> {
         tracing::warn!(warning, "configuration");
     }
     match open_files::raise_limit() {
-        Some(files) => tracing::info!(files, "open files allowed"),
-        None => tracing::info!("open files without limit"),
+        Some(files) => tracing::info!(files, "maximum number of open files"),
+        None => tracing::info!("the number of open files is unlimited"),
     }
-    // Whoever makes a TLS configuration without naming a provider gets this one. An error means that one is set.
+    // Set the default for TLS configurations that specify no crypto provider. An error means that a default is already
+    // set.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(replication_threads())
@@ -42,8 +43,9 @@ fn run_once(arguments: &ServerArguments) -> Result<Stopped, Failure> {
     runtime.block_on(serve(loaded.config, logging.log(), arguments.stop_with_stdin))
 }
 
-/// Threads for everything replicated: half of the cores. The HTTP and MQTT listeners have threads of their own, and with
-/// fewer threads more messages leave together: on two cores one thread answers a sixth more questions than two.
+/// Returns the number of threads for replication: half of the cores. The HTTP and MQTT listeners have their own
+/// threads, and fewer threads batch more messages. On two cores, one thread serves a sixth more queries than two
+/// threads.
 fn replication_threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2)
 }
@@ -65,11 +67,11 @@ async fn serve(config: Config, log: Log, stop_with_stdin: bool) -> Result<Stoppe
     }
     tokio::select! {
         ended = &mut node => ended.map(|_| Stopped::ForGood),
-        request = stops.next() => Err(Failure::new(format!("ended by a second {request} before the drain was over"))),
+        request = stops.next() => Err(Failure::new(format!("stopped by a second {request} before the drain finished"))),
     }
 }
 
-/// The one place where the program starts a node.
+/// Starts a node and runs it until it stops. No other function in this crate starts a node.
 async fn run_node(config: Config, log: Log, shutdown: impl Future<Output = ()>) -> Result<Stopped, Failure> {
     let failed = |error: StartError| Failure::new(error.to_string());
     let node = Node::start(config, log).await.map_err(failed)?;

@@ -1,4 +1,4 @@
-//! What asks a running node to stop: SIGTERM, SIGINT, or the end of standard input where a parent holds the other end.
+//! Stop requests for a running node: SIGTERM, SIGINT, or the parent process closing the pipe on standard input.
 
 use std::{io, os::fd::AsFd};
 use tokio::{
@@ -7,7 +7,7 @@ use tokio::{
     signal::unix::{Signal, SignalKind, signal},
 };
 
-/// Listens from the moment it is made, so that nothing between two waits is missed.
+/// Receives stop requests from its creation on, so that none is missed between two calls to `next`.
 pub(crate) struct StopRequests {
     terminate: Signal,
     interrupt: Signal,
@@ -15,8 +15,8 @@ pub(crate) struct StopRequests {
 }
 
 impl StopRequests {
-    /// `with_stdin`: the end of standard input, which must be a pipe, counts too. A child started this way ends with
-    /// its parent, however the parent ends.
+    /// Starts listening. With `with_stdin`, standard input must be a pipe, and EOF on it is also a stop request. A
+    /// child started this way exits with its parent, however the parent exits.
     pub(crate) fn listen(with_stdin: bool) -> io::Result<StopRequests> {
         let parent = match with_stdin {
             true => Some(pipe::Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?),
@@ -29,7 +29,7 @@ impl StopRequests {
         })
     }
 
-    /// Waits for the next request and names it.
+    /// Waits for the next stop request and returns its name.
     pub(crate) async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
@@ -39,7 +39,7 @@ impl StopRequests {
     }
 }
 
-/// Waits for the end of the pipe, once; without one, for ever.
+/// Waits for EOF on the pipe and then drops it. Never returns if there is no pipe.
 async fn end_of(parent: &mut Option<pipe::Receiver>) {
     let Some(pipe) = parent else { return std::future::pending().await };
     let mut ignored = [0_u8; 64];

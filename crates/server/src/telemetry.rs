@@ -1,8 +1,8 @@
-//! Logs: where they go and how they look. Standard error, so that standard output stays what was asked for. Beside them
-//! the traces of requests, where a collector is set.
+//! Sets up logging and, if a collector is configured, the export of request traces. Logs go to standard error, so that
+//! standard output carries only command output.
 //!
-//! Lines are written by a thread of their own. Whoever reads standard error may stand still; then lines are dropped,
-//! counted and complained of by `/readyz`, and nothing that serves clients waits for the reader.
+//! A dedicated thread writes the log lines. If the reader of standard error stalls, lines are dropped and counted, and
+//! `/readyz` reports that. Threads that serve clients never wait for the reader.
 
 use crate::log_directives;
 use rollcall_node::{
@@ -24,16 +24,16 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-/// Libraries that log every step at info, and malformed requests of strangers at error: their word counts from here on
-/// unless the directives name them. Spans of traces are no part of a line.
+/// Default filters for libraries that log every step at info level, or malformed requests at error level. The user's
+/// directives can override them. Trace spans are excluded from log lines.
 const QUIET: &str =
     "openraft=error,actix_http::h1::dispatcher=off,actix_server=warn,ntex=warn,sled=warn,rollcall::trace=off";
-/// Lines that wait for the writer; further ones are dropped.
+/// The number of lines that can be queued for the writer thread. Further lines are dropped.
 const LINES_WAITING_MAX: usize = 4_096;
-/// How long a dropped line is complained of.
+/// How long `/readyz` reports dropped lines after it last detected one.
 const COMPLAIN_FOR: Duration = Duration::from_secs(30);
 
-/// Logging, for as long as this is held; then what waits is written.
+/// Keeps logging active. Dropping it flushes the queued lines.
 pub(crate) struct Logging {
     dropped: ErrorCounter,
     level: Arc<Level>,
@@ -41,7 +41,7 @@ pub(crate) struct Logging {
     _traces: Option<Export>,
 }
 
-/// What is logged, and how to change it.
+/// The current log directives and the handle that replaces the filter at runtime.
 struct Level {
     directives: Mutex<String>,
     filter: Handle<EnvFilter, Registry>,
@@ -66,16 +66,16 @@ impl LogLevel for Level {
     }
 }
 
-/// Whether a node could log with this configuration.
+/// Validates the configured log level.
 pub(crate) fn check(config: &TelemetryConfig) -> Result<(), Failure> {
     checked("telemetry.log_level", &config.log_level).map(drop)
 }
 
 fn checked(named: &str, directives: &str) -> Result<EnvFilter, Failure> {
-    filter(directives).map_err(|error| Failure::new(format!("{named} is no log level: {error}")))
+    filter(directives).map_err(|error| Failure::new(format!("{named} is not a valid log level: {error}")))
 }
 
-/// Sets up logging for the rest of the process. `RUST_LOG`, where it is set, wins over the configured level.
+/// Sets up logging for the rest of the process. `RUST_LOG`, if set, overrides the configured level.
 pub(crate) fn start(config: &Config) -> Result<Logging, Failure> {
     let telemetry = &config.telemetry;
     let (named, directives) = match std::env::var("RUST_LOG") {
@@ -109,18 +109,18 @@ pub(crate) fn start(config: &Config) -> Result<Logging, Failure> {
         Some(export)
     };
     let subscriber = tracing_subscriber::registry().with(layers);
-    subscriber.try_init().map_err(|error| Failure::new(format!("logging cannot be set up: {error}")))?;
+    subscriber.try_init().map_err(|error| Failure::new(format!("cannot set up logging: {error}")))?;
     let level = Arc::new(Level { directives: Mutex::new(directives), filter: handle });
     Ok(Logging { dropped, level, _writer: guard, _traces: traces })
 }
 
 impl Logging {
-    /// For the node.
+    /// Returns the handles with which the node changes the log level and reports dropped lines.
     pub(crate) fn log(&self) -> Log {
         Log { complaint: self.complaint(), level: self.level.clone() }
     }
 
-    /// What `/readyz` has to say of the log.
+    /// Returns a callback that gives `/readyz` a warning if log lines were dropped recently.
     fn complaint(&self) -> Complaint {
         let dropped = self.dropped.clone();
         let seen: Mutex<(usize, Option<Instant>)> = Mutex::default();
@@ -131,7 +131,7 @@ impl Logging {
                 *seen = (now, Some(Instant::now()));
             }
             let lately = seen.1.is_some_and(|at| at.elapsed() < COMPLAIN_FOR);
-            lately.then(|| format!("{now} log lines were dropped: whoever reads standard error stands still"))
+            lately.then(|| format!("{now} log lines were dropped: standard error is not being read fast enough"))
         })
     }
 }

@@ -1,12 +1,12 @@
-//! Times as people read them.
+//! Formats timestamps for display.
 
-/// Milliseconds since 1970 as a date and time of day.
+/// Formats milliseconds since the Unix epoch as an RFC 3339 timestamp in UTC.
 pub(crate) fn utc(ms: u64) -> String {
     let (seconds, ms) = (ms / 1000, ms % 1000);
     let (mut day, second) = (seconds / 86_400, seconds % 86_400);
     let is_leap = |year: u64| (year.is_multiple_of(4) && !year.is_multiple_of(100)) || year.is_multiple_of(400);
     let mut year = 1970;
-    // Cluster time begins with a wall clock's; beyond this it was none.
+    // Bound the loop: a later year cannot have come from a wall clock.
     while year < 9999 {
         let days = if is_leap(year) { 366 } else { 365 };
         if day < days {

@@ -1,17 +1,17 @@
-//! Why a member stops serving for good.
+//! Errors that permanently stop a member from serving.
 
 use rollcall_cluster::Objection;
 
-/// Nothing of this heals by itself.
+/// A fatal error; retrying does not help.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The other members keep this process out.
-    #[error("the other members object: {0:?}")]
+    /// The other members reject this process.
+    #[error("the other members rejected this node: {0:?}")]
     Objected(Objection),
-    /// The cluster refuses its first command.
+    /// The cluster group rejected the bootstrap command.
     #[error("{0}")]
     NotFormed(String),
-    /// The listeners did not open in a while.
+    /// The listeners failed to open after repeated attempts.
     #[error("{0}")]
     Listen(String),
 }

@@ -1,4 +1,4 @@
-//! Making the groups of a new cluster, and its first command.
+//! Bootstraps a new cluster: initializes its Raft groups and proposes the first command.
 
 use crate::error::ServeError;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, Founding, planner};
@@ -10,20 +10,21 @@ use std::{
     time::Duration,
 };
 
-/// How long other founders are left the first word on a group before this node makes it, too.
+/// How long a bootstrap node waits for a group's preferred leader before it initializes the group itself.
 const INITIALIZE_AFTER: Duration = Duration::from_millis(1500);
-/// Longest wait for one proposal of the founding before it is made again.
+/// How long a bootstrap proposal may take before it is retried.
 const FORM_WITHIN: Duration = Duration::from_secs(2);
-/// Longest wait between two looks at whether the cluster is founded.
+/// The maximum time between checks of whether the bootstrap is complete.
 const FOUNDED_EVERY: Duration = Duration::from_millis(50);
 
-/// Makes the groups, where nobody has yet, and proposes the founding until the cluster is formed. A node that joined
-/// makes nothing: it waits until it knows the cluster.
+/// Initializes the groups that are not initialized yet, and proposes the bootstrap command until the cluster is formed.
+/// A node that joined later initializes nothing and only waits for the cluster state.
 ///
-/// `with_accounts` gives the founding with its users and policies. Hashes are dear, so only a node that proposes awaits it.
+/// `with_accounts` returns the bootstrap data including users and policies. Password hashing is expensive, so only a
+/// proposing node awaits it.
 ///
 /// # Errors
-/// Those of `with_accounts`, and a refusal by the cluster.
+/// Fails if `with_accounts` fails or the cluster group rejects the command.
 pub async fn found<E: From<ServeError>>(
     replication: &Replication,
     founding: &Founding,
@@ -44,11 +45,11 @@ pub async fn found<E: From<ServeError>>(
                 && (!mine_only || first == Some(me))
                 && let Err(error) = handle.initialize(&replicas).await
             {
-                tracing::warn!(group = %handle.id(), %error, "the group is not made yet");
+                tracing::warn!(group = %handle.id(), %error, "failed to initialize the group; retrying");
             }
         }
     };
-    // Its preferred leader makes a group first; the others only if that takes too long.
+    // The preferred leader initializes a group first; the other replicas do so only after a delay.
     if founder {
         initialize(true).await;
     }
@@ -66,24 +67,25 @@ pub async fn found<E: From<ServeError>>(
             };
             match replication.cluster().change(change, FORM_WITHIN).await {
                 Ok(ClusterOutcome::Formed | ClusterOutcome::AlreadyFormed { .. }) => {}
-                Ok(other) => return Err(ServeError::NotFormed(format!("the cluster was not formed: {other:?}")).into()),
-                Err(error) => tracing::info!(%error, "the founding is not committed yet"),
+                Ok(other) => return Err(ServeError::NotFormed(format!("cluster bootstrap failed: {other:?}")).into()),
+                Err(error) => tracing::info!(%error, "the bootstrap command is not committed yet"),
             }
         }
         let mut watch = groups.cluster().replica().watch();
         let _ = tokio::time::timeout(FOUNDED_EVERY, watch.changed()).await;
     }
-    // Before this node serves, so that the first session of a new cluster has an inbox.
+    // Create the inbox groups before serving, so that the first session of a new cluster gets an inbox.
     replication.found_inboxes().await;
     Ok(())
 }
 
-/// The groups here that are made by the founders of the cluster. Inbox groups have first voters of their own.
+/// Returns the local groups that the bootstrap nodes initialize. Inbox groups are excluded because they have their own
+/// initial voters.
 fn first_groups(replication: &Replication) -> Vec<Arc<GroupHandle>> {
     replication.groups().handles().into_iter().filter(|handle| handle.id().as_inboxes().is_none()).collect()
 }
 
-/// Whether the cluster is formed and every group that this node votes in has been made.
+/// Returns true if the cluster is formed and every group in which this node is an initial voter is initialized.
 async fn is_founded(me: NodeId, founder: bool, topology: &Topology, replication: &Replication) -> bool {
     if replication.groups().cluster().replica().read().state.facts().is_none() {
         return false;
@@ -103,13 +105,12 @@ fn replicas_of(topology: &Topology, group: GroupId) -> BTreeSet<NodeId> {
     }
 }
 
-/// Whether the node was there when the cluster was founded, or joined later: then it is not among the members that
-/// its beginning names.
+/// Returns true if this node is one of the cluster's initial members, and false if it joined later.
 fn is_founder(founding: &Founding, me: NodeId) -> bool {
     founding.members.iter().any(|member| member.id == me)
 }
 
-/// What is known of the replicas before the cluster state says it.
+/// Returns the initial replica placement, which is used until the cluster state is available.
 #[must_use]
 pub fn topology(founding: &Founding) -> Topology {
     let ids: Vec<NodeId> = founding.members.iter().map(|m| m.id).collect();

@@ -1,7 +1,8 @@
-//! How a member serves clients: it registers, holds a lease, follows the feeds, reconciles sockets with claims, and drains.
+//! The serving lifecycle of a cluster member: it registers, holds a lease, follows the feeds, reconciles sockets with
+//! claims, and drains.
 //!
-//! Start reading at [`Member`], then [`Serving`]. What does not belong here: sockets, files and configuration (`node`). The
-//! simulation runs this crate as a node does.
+//! Start reading at [`Member`], then [`Serving`]. The simulation runs this crate unchanged, so sockets, files and
+//! configuration belong in the `node` crate.
 
 #![forbid(unsafe_code)]
 

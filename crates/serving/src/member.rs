@@ -1,5 +1,5 @@
-//! The parts of a member that last as long as its process: what they do in the background, what they answer to peers, and
-//! whether they are ready.
+//! The parts of a member that live as long as its process: background tasks, handlers for peer calls, and the readiness
+//! check.
 
 use crate::{
     events::{feed_reader::FeedReader, feeds::EventFeeds, inbox_leaders::take_feeds, progress::EventMarks},
@@ -26,38 +26,35 @@ use std::{
 use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Log entries a replica may lag behind and still count as caught up.
+/// The number of log entries by which a replica may lag and still count as caught up.
 const LAG_MAX: u64 = 1000;
-/// How often the lag of shared subscriptions is counted.
+/// How often the lag of shared subscriptions is measured.
 const SHARED_LAG_EVERY: Duration = Duration::from_secs(5);
 
-/// Who a member is, and its settings.
+/// The identity and settings of a member.
 pub struct MemberConfig {
-    /// Its data directory.
+    /// Identifies the member's data directory.
     pub directory: DirectoryId,
-    /// This start of it.
+    /// Identifies this run of the process.
     pub process: Process,
-    /// Where others reach it.
+    /// The addresses at which peers and clients reach the member.
     pub addresses: NodeAddresses,
-    /// The lease that it asks for; the cluster may say otherwise.
+    /// The lease settings that the member requests; the cluster may override them.
     pub lease: LeaseTerms,
-    /// The instance's limits, in units a second; 0: no limit.
+    /// Cluster-wide rate limits per second; 0 means no limit.
     pub rates: OfRates<u32>,
-    /// The instance's limits at a time; 0: no limit.
+    /// Cluster-wide limits on concurrent usage; 0 means no limit.
     pub capacities: OfCapacities<u32>,
-    /// Longest time for clients to leave at a planned stop.
+    /// The maximum time for disconnecting clients during a drain.
     pub drain_budget: Duration,
-    /// How often the values under `$SYS` are published; zero: never.
+    /// How often the `$SYS` values are published; zero disables them.
     pub sys_interval: Duration,
 }
 
-/// A member of a cluster. It serves no client before [`crate::Serving`] runs.
+/// A cluster member. It serves clients only while [`crate::Serving`] runs.
 pub struct Member {
-    /// Its groups.
     pub replication: Arc<Replication>,
-    /// Its clients.
     pub broker: Arc<Broker>,
-    /// Its lease.
     pub gate: Arc<NodeLeaseGate>,
     pub(crate) config: MemberConfig,
     pub(crate) quota: Arc<dyn QuotaShare>,
@@ -65,12 +62,12 @@ pub struct Member {
     pub(crate) events: Arc<EventFeeds>,
     pub(crate) reconcile: Arc<Notify>,
     pub(crate) serving: AtomicBool,
-    /// Why the listeners did not open at the last try.
+    /// The error from the last attempt to open the listeners, if it failed.
     pub(crate) not_listening: Mutex<Option<String>>,
 }
 
 impl Member {
-    /// `gate` and `marks` are those that the broker was built with.
+    /// `gate` and `marks` must be the same instances that the broker was built with.
     #[must_use]
     pub fn new(
         config: MemberConfig,
@@ -94,7 +91,7 @@ impl Member {
         })
     }
 
-    /// What [`Replication::follow_feeds`] must feed.
+    /// Returns the sink to pass to [`Replication::follow_feeds`].
     #[must_use]
     pub fn feed_reader(&self) -> Arc<dyn FeedSink> {
         let groups = Arc::clone(self.replication.groups());
@@ -108,7 +105,7 @@ impl Member {
         })
     }
 
-    /// Starts what runs with or without a lease, until `stop`.
+    /// Spawns the tasks that run with or without a lease, until `stop` is cancelled.
     pub fn spawn_duties(self: &Arc<Self>, tasks: &TaskTracker, stop: &CancellationToken) {
         tasks.spawn(Arc::clone(&self.events).run(stop.clone()));
         let (replication, broker) = (Arc::clone(&self.replication), Arc::clone(&self.broker));
@@ -122,7 +119,7 @@ impl Member {
         });
     }
 
-    /// Why it is not ready; empty when it is.
+    /// Returns the reasons why the member is not ready; empty if it is ready.
     #[must_use]
     pub fn not_ready(&self) -> Vec<String> {
         let groups = self.replication.groups();
@@ -137,9 +134,10 @@ impl Member {
             } else if handle.leader().is_none() {
                 not_ready.push(format!("{}: no leader is known", handle.id()));
             } else {
-                // By what is committed in the group: a node that was away for long has nothing of it in its own log.
+                // Measure the lag against the group's commit index: the local log of a node that was offline does not
+                // show what it missed.
                 match handle.behind() {
-                    None => not_ready.push(format!("{}: not heard yet how far it is", handle.id())),
+                    None => not_ready.push(format!("{}: the group's commit index is not known yet", handle.id())),
                     Some(behind) if behind > LAG_MAX => {
                         not_ready.push(format!("{}: {behind} entries behind", handle.id()));
                     }
@@ -157,7 +155,7 @@ impl Member {
         } else if !self.serving.load(Ordering::SeqCst) {
             not_ready.push("the mqtt listeners are closed".to_owned());
         } else if self.quota.is_starved() {
-            not_ready.push("no part of the instance's quota yet".to_owned());
+            not_ready.push("this node has no share of the cluster-wide quota yet".to_owned());
         }
         not_ready
     }
@@ -166,7 +164,9 @@ impl Member {
 #[async_trait]
 impl PeerHandler for Member {
     async fn handle(&self, call: PeerCall) -> Result<Bytes, String> {
-        match Kind::from_number(call.kind).ok_or_else(|| format!("call {} is newer than this node", call.kind))? {
+        match Kind::from_number(call.kind)
+            .ok_or_else(|| format!("unknown call kind {}; the caller may run a newer release", call.kind))?
+        {
             Kind::Heartbeat => {
                 let request = HeartbeatRequest::decode(call.payload).map_err(|e| e.to_string())?;
                 Ok(Bytes::from(self.leases.answer(call.from, &request).await.encode_to_vec()))
@@ -181,8 +181,9 @@ impl PeerHandler for Member {
     }
 }
 
-/// The partitions and inbox groups that count on this node. A replica that is being copied here, or away, does not make it
-/// unready: that takes as long as there is data, and the other replicas serve its clients meanwhile.
+/// Returns the partitions and inbox groups that this node needs in order to be ready. Replicas that are moving to or
+/// from this node are excluded: a move takes time proportional to the data, and the other replicas serve the clients
+/// meanwhile.
 fn needed_groups(groups: &Groups) -> Vec<GroupId> {
     let state = &groups.cluster().replica().read().state;
     let partitions =
@@ -192,7 +193,8 @@ fn needed_groups(groups: &Groups) -> Vec<GroupId> {
     partitions.chain(inboxes).filter(|(id, answers)| *answers || is_settled(*id)).map(|(id, _)| id).collect()
 }
 
-/// What subscribers get without a publish: retained messages, events of sessions, and now and then the values under `$SYS`.
+/// Runs the broker's background tasks: inboxes, retained messages, shared subscriptions, session events, `$SYS` values,
+/// and disconnecting clients whose credentials have expired.
 async fn serve_subscribers(broker: Arc<Broker>, sys_interval: Duration, stop: CancellationToken) {
     let system_topics = async {
         while !sys_interval.is_zero() {

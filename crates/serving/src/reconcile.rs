@@ -1,9 +1,9 @@
-//! Sockets and claims are compared all the time: a socket whose epoch is not current is closed, never claimed anew; a
-//! claim of this incarnation without a socket is released. What is compared is linearizable, so a replica that lags
-//! never costs a healthy client its connection.
+//! Periodically reconciles sockets with claims. A socket whose epoch is not current is closed, never claimed again. A
+//! claim of this incarnation that has no socket is released. Claims are read linearizably, so a lagging replica never
+//! disconnects a healthy client.
 //!
-//! With many clients a round takes as long as hundreds of answers. So it runs beside the runtime's threads, and holds no
-//! partition still for long.
+//! With many clients, a round takes as long as hundreds of status queries. It therefore runs off the async runtime's
+//! threads and locks each partition only briefly.
 
 use futures_util::future::join_all;
 use rollcall_broker::Broker;
@@ -13,14 +13,14 @@ use rollcall_types::{ClientId, Epoch, Owner, PartitionId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
-/// Rounds of comparison in one lease.
+/// The number of reconciliation rounds per lease duration.
 const ROUNDS_PER_LEASE: u32 = 2;
-/// Most questions of one round under way at once.
+/// The maximum number of status queries in flight.
 const QUESTIONS_AT_ONCE: usize = 256;
-/// Records looked at in one go: a log entry that comes meanwhile waits for no more.
+/// The number of records scanned per read lock. This bounds the delay for applying a new log entry.
 const RECORDS_AT_ONCE: usize = 1_000;
 
-/// Runs until dropped.
+/// Reconciles periodically, and whenever `asked` is notified, until the future is dropped.
 pub(crate) async fn run(
     replication: Arc<Replication>,
     broker: Arc<Broker>,
@@ -46,7 +46,7 @@ pub(crate) async fn run(
     }
 }
 
-/// The claims of this incarnation at a read point taken after the call; `None` when that cannot be known now.
+/// Returns this incarnation's claims at a read point obtained after the call, or `None` if they cannot be read now.
 async fn claims(replication: &Replication, owner: Owner, held: &[(ClientId, Epoch)]) -> Option<Vec<(ClientId, Epoch)>> {
     let groups = replication.groups();
     let mut claims = Vec::with_capacity(held.len());
@@ -74,10 +74,10 @@ async fn claims(replication: &Replication, owner: Owner, held: &[(ClientId, Epoc
         });
         claims.extend(found.await.ok()?);
     }
-    // Partitions that are not answered from here: each socket is asked about.
+    // For partitions without a usable local replica, send one status query per socket.
     let name = groups.name_of(owner.node);
     let mut elsewhere: Vec<_> = held.iter().filter(|(id, _)| !here.contains(&groups.partition_of(id))).collect();
-    // In an order that a simulation can repeat.
+    // Sort to keep the simulation deterministic.
     elsewhere.sort_unstable();
     for some in elsewhere.chunks(QUESTIONS_AT_ONCE) {
         let answers = join_all(some.iter().map(|(id, _)| replication.presence().status(id.clone()))).await;

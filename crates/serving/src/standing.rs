@@ -1,22 +1,22 @@
-//! What the cluster state wants of this node: to serve, to rest or to leave.
+//! Derives from the cluster state whether this node should serve, pause or leave.
 
 use rollcall_cluster::ClusterState;
 use rollcall_raft::Replication;
 use rollcall_types::{NodeId, Owner};
 
-/// Why a member serves nobody, though it is to stay one.
+/// Why a node serves no clients although it remains a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Rest {
-    /// An operator wants it drained.
+    /// An operator has drained the node.
     Drained,
     /// A backup is being restored.
     Restoring,
-    /// A backup is to be restored before anybody is served.
+    /// `cluster.await_restore` is set and no backup has been restored yet.
     AwaitsRestore,
 }
 
 impl Rest {
-    /// Why this node is to rest by this state.
+    /// Returns why this node must pause according to `state`, if it must.
     pub(crate) fn of(state: &ClusterState, me: NodeId, await_restore: bool) -> Option<Rest> {
         if state.is_restoring() {
             Some(Rest::Restoring)
@@ -27,31 +27,31 @@ impl Rest {
         }
     }
 
-    /// Why this node is to rest, as far as is known here.
+    /// Returns why this node must pause according to its local replica of the cluster state.
     pub(crate) fn known(replication: &Replication) -> Option<Rest> {
         let groups = replication.groups();
         Rest::of(&groups.cluster().replica().read().state, groups.me(), groups.config().await_restore)
     }
 
-    /// For people.
     pub(crate) fn sentence(self) -> &'static str {
         match self {
-            Rest::Drained => "drained: it serves nobody until it is told otherwise",
-            Rest::Restoring => "a backup is being restored: nobody is served until that is done",
+            Rest::Drained => "drained: the node serves no clients until the drain is undone",
+            Rest::Restoring => "a backup is being restored: no clients are served until the restore completes",
             Rest::AwaitsRestore => {
-                "cluster.await_restore is set: nobody is served until a backup is restored (`rollcall restore`)"
+                "cluster.await_restore is set: no clients are served until a backup is restored (`rollcall \
+                 restore`)"
             }
         }
     }
 }
 
-/// Waits until this node is to leave, or is a member no more.
+/// Waits until this node is marked as leaving or has been removed from the cluster.
 pub(crate) async fn leave_wanted(replication: &Replication) {
     let me = replication.groups().me();
     wait_for(replication, |state| leaves(state, me)).await;
 }
 
-/// Whether this node is to leave, or is a member no more, as far as is known here.
+/// Returns true if the local cluster state shows this node as leaving or removed.
 pub(crate) fn is_leaving(replication: &Replication) -> bool {
     leaves(&replication.groups().cluster().replica().read().state, replication.groups().me())
 }
@@ -60,19 +60,19 @@ fn leaves(state: &ClusterState, me: NodeId) -> bool {
     state.has_departed(me) || state.member(me).is_some_and(|member| member.leaving)
 }
 
-/// Waits until this node is to serve nobody, or may again.
+/// Waits until this node must pause (if `rest` is true) or may serve again (if it is false).
 pub(crate) async fn rest_wanted(replication: &Replication, rest: bool) {
     let await_restore = replication.groups().config().await_restore;
     let me = replication.groups().me();
     wait_for(replication, |state| Rest::of(state, me, await_restore).is_some() == rest).await;
 }
 
-/// Whether this node is known here to be a member no more.
+/// Returns true if the local cluster state shows that this node is no longer a member.
 pub(crate) fn has_departed(replication: &Replication) -> bool {
     replication.groups().cluster().replica().read().state.has_departed(replication.groups().me())
 }
 
-/// Waits until this node knows of inbox groups that were founded before the incarnation began.
+/// Waits until this node knows the inbox groups, if they were created before the incarnation began.
 pub(crate) async fn inbox_groups_known(replication: &Replication, owner: Owner) {
     let is_founded = |state: &ClusterState| state.inbox_groups().is_some();
     wait_for(replication, |state| is_founded(state) || state.last_incarnation(owner.node) >= owner.incarnation).await;
@@ -81,12 +81,11 @@ pub(crate) async fn inbox_groups_known(replication: &Replication, owner: Owner) 
     }
 }
 
-/// Waits until the incarnation is over.
 pub(crate) async fn retired(replication: &Replication, owner: Owner) {
     wait_for(replication, |state| !state.is_alive(owner)).await;
 }
 
-/// Waits until this node is a member no more.
+/// Waits until this node is no longer a member.
 pub(crate) async fn departed(replication: &Replication) {
     let me = replication.groups().me();
     wait_for(replication, |state| state.has_departed(me)).await;
@@ -101,7 +100,7 @@ async fn wait_for(replication: &Replication, holds: impl Fn(&ClusterState) -> bo
             return;
         }
         if watch.changed().await.is_err() {
-            // The group has ended, and the node with it.
+            // The cluster group has stopped, so the node is shutting down.
             return std::future::pending().await;
         }
     }

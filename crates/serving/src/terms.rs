@@ -1,8 +1,8 @@
-//! The serving terms of a node: one incarnation after the other, each with a lease, its connections and its claims.
+//! Runs a node's serving terms. Each term has its own incarnation, lease, connections and claims.
 //!
-//! A term begins with a registration at the cluster group, opens the MQTT listeners when the first heartbeat is
-//! acknowledged and the feeds are followed, and ends with the lease: then every socket is closed at once, and the node registers anew.
-//! A node that cannot write gives up its lease, and registers only when it can write again.
+//! A term begins when the node registers with the cluster group. The MQTT listeners open once the first heartbeat is
+//! acknowledged and the feed followers have started. When the lease ends, the node closes all sockets immediately and
+//! registers again. A node that cannot write to disk gives up its lease, and registers only when it can write again.
 
 use crate::{
     error::ServeError,
@@ -24,70 +24,67 @@ use std::{
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How often a node that leaves asks the others whether it is gone.
+/// How often a leaving node asks the other members whether it has been removed.
 const DEPARTURE_ASKED_EVERY: Duration = Duration::from_secs(1);
-/// Longest wait for a registration before it is tried afresh.
+/// How long a registration may take before it is retried.
 const REGISTER_WITHIN: Duration = Duration::from_secs(2);
-/// Longest wait for the retirement of a node that cannot write. An election fits in.
+/// How long a node that cannot write waits for its retirement to commit. Long enough for an election.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Pause before a refused registration is tried again.
 const REGISTER_PAUSE: Duration = Duration::from_millis(100);
 
-/// Longest wait for the end of another process of this node before the registration is tried again.
+/// How long to wait for the retirement of another process of this node before registering again.
 const RETIRED_WITHIN: Duration = Duration::from_secs(1);
-/// Pause before listening sockets that did not open are tried again.
 const LISTEN_PAUSE: Duration = Duration::from_secs(1);
-/// Failed attempts in a row after which the node exits. The process that has the address may be about to exit.
+/// The node exits after this many consecutive failures to open the listeners. It retries because the process that holds
+/// the address may be about to exit.
 const LISTEN_TRIES: u32 = 20;
-/// Longest wait for the routes of the inbox groups before the listeners open. Presence does not need them.
+/// How long to wait for the routes of the inbox groups before the listeners open anyway. Presence does not need them.
 const INBOX_ROUTES_WITHIN: Duration = Duration::from_secs(1);
-/// Longest wait of a planned stop for the inbox groups to commit what this node has queued. An election fits in.
+/// How long a drain waits for the inbox groups to commit this node's queued operations. Long enough for an election.
 const SETTLE_WITHIN: Duration = Duration::from_secs(2);
-/// Longest wait for the sockets of a lost lease to close.
+/// How long to wait for sockets to close after the lease is lost.
 const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 
-/// The sockets on which clients come in.
+/// The listening sockets for MQTT clients.
 #[async_trait]
 pub trait Listeners: Send + Sync {
-    /// Accepts clients from now on, or says why it cannot.
+    /// Starts accepting clients.
     async fn open(&mut self) -> Result<(), String>;
 
-    /// Accepts no more until it is opened again. Open connections stay.
+    /// Stops accepting clients until the next `open`. Established connections stay open.
     async fn close(&mut self);
 
-    /// Ends for good.
+    /// Stops the listeners permanently.
     async fn shutdown(&mut self);
 }
 
-/// The other members, apart from the groups.
+/// Direct interactions with the other members, outside the Raft groups.
 #[async_trait]
 pub trait OtherMembers: Send + Sync {
-    /// Returns once none of them objects to this process, or with an objection that lasts.
+    /// Waits until no member rejects this process. Fails if a rejection persists.
     async fn introduce(&self) -> Result<(), Objection>;
 
-    /// What they object now.
+    /// Asks the other members and returns their rejection of this process, if any.
     async fn objection(&self) -> Option<Objection>;
 
-    /// Waits until messages go where the clients of this incarnation want them.
+    /// Waits until message forwarding between the nodes is set up for this incarnation.
     async fn routes_known(&self, incarnation: Incarnation);
 }
 
-/// A member that serves.
+/// Runs the serving terms of a member.
 pub struct Serving<'a> {
-    /// Who serves.
     pub member: &'a Member,
-    /// Whom it asks before it does.
     pub others: &'a dyn OtherMembers,
-    /// Turns `true` while readers of streams are to go to another node.
+    /// Set to `true` while consumers of event streams should reconnect to another node.
     pub leaving: &'a watch::Sender<bool>,
 }
 
 impl<'a> Serving<'a> {
-    /// Serves term after term until told to stop, or to leave; then drains. While the cluster wants it drained it serves
-    /// nobody, and has no incarnation.
+    /// Runs serving terms until the node is stopped or must leave the cluster, then drains. While an operator has
+    /// drained the node, it has no incarnation and serves no clients.
     ///
     /// # Errors
-    /// When the cluster counts this node no more.
+    /// Fails if the other members reject this node, or if the listeners repeatedly fail to open.
     pub fn run(
         self,
         listeners: &'a mut dyn Listeners,
@@ -103,7 +100,7 @@ impl<'a> Serving<'a> {
         let mut unopened = 0;
         let leaving = async {
             standing::leave_wanted(&self.member.replication).await;
-            tracing::info!("this node is to leave: its clients are asked to go elsewhere");
+            tracing::info!("this node is leaving the cluster; asking its clients to connect to another node");
             self.leaving.send_replace(true);
             quit.cancel();
             std::future::pending::<()>().await;
@@ -112,14 +109,14 @@ impl<'a> Serving<'a> {
         let serving = async {
             while quit.run_until_cancelled(groups.until_writable()).await.is_some() && !quit.is_cancelled() {
                 if let Some(rest) = Rest::known(&self.member.replication) {
-                    tracing::info!(why = rest.sentence(), "this node serves nobody for now");
+                    tracing::info!(why = rest.sentence(), "serving is paused");
                     tokio::select! {
                         biased;
                         () = quit.cancelled() => break,
                         () = standing::rest_wanted(&self.member.replication, false) => {}
                     }
                 }
-                // Also where it was taken back before its last client had gone.
+                // This also applies if the drain was undone before the last client had disconnected.
                 if self.member.broker.sockets.is_draining() {
                     self.member.broker.drainer.serve_again();
                     self.leaving.send_replace(false);
@@ -137,7 +134,7 @@ impl<'a> Serving<'a> {
                 };
                 served = true;
                 let owner = Owner { node: groups.me(), incarnation };
-                tracing::info!(%incarnation, "a serving term begins");
+                tracing::info!(%incarnation, "serving term started");
                 self.member.broker.sessions.end_earlier_sessions(incarnation).await;
                 let end = self.term(owner, listeners, &mut unopened, &quit).await;
                 self.member.quota.revoke();
@@ -153,15 +150,17 @@ impl<'a> Serving<'a> {
                 }
                 match end {
                     LeaseEnd::Stopped if quit.is_cancelled() => break,
-                    LeaseEnd::Stopped => tracing::info!(%incarnation, "its clients were asked to go elsewhere"),
-                    LeaseEnd::RanOut => tracing::warn!(%incarnation, "lease over, all clients were hung up"),
+                    LeaseEnd::Stopped => {
+                        tracing::info!(%incarnation, "serving term ended; clients were asked to connect to another node")
+                    }
+                    LeaseEnd::RanOut => tracing::warn!(%incarnation, "lease expired; all clients were disconnected"),
                     LeaseEnd::CannotWrite => {
                         tracing::warn!(%incarnation, "lease given up because the node cannot write, all clients were disconnected");
-                        // So that the others need not wait for the lease to run out.
+                        // Retire the incarnation, so that the other nodes need not wait for the lease to expire.
                         self.retire(owner, RETIRE_TIMEOUT).await;
                     }
                     LeaseEnd::Retired => {
-                        tracing::warn!(%incarnation, "retired by the cluster, all clients were hung up")
+                        tracing::warn!(%incarnation, "incarnation retired by the cluster; all clients were disconnected")
                     }
                 }
             }
@@ -177,14 +176,14 @@ impl<'a> Serving<'a> {
             return Err(ServeError::Objected(Objection::Departed));
         }
         if result.is_ok() && !stop.is_cancelled() {
-            // Its replicas go on until others have taken them over.
+            // Keep the replicas running until they have moved to other nodes.
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
                 () = standing::departed(&self.member.replication) => tracing::info!("this node has left the cluster"),
-                // The last entry may never reach it: then the others say so.
+                // The log entry that removes this node may never reach it, so also ask the other members.
                 () = self.departure_confirmed() => {
-                    tracing::info!("the others say that this node has left the cluster");
+                    tracing::info!("the other members confirmed that this node has left the cluster");
                     if !served {
                         return Err(ServeError::Objected(Objection::Departed));
                     }
@@ -203,7 +202,7 @@ impl<'a> Serving<'a> {
         }
     }
 
-    /// Asks for the next incarnation until there is one; `None` when told to stop or to leave.
+    /// Registers the next incarnation, retrying until it succeeds. Returns `None` if the node is stopping or leaving.
     async fn register(&self, stop: &CancellationToken) -> Result<Option<Incarnation>, ServeError> {
         let node = self.member.replication.groups().me();
         let mut after = self.member.replication.groups().cluster().replica().read().state.last_incarnation(node);
@@ -220,13 +219,14 @@ impl<'a> Serving<'a> {
                     return Err(ServeError::Objected(Objection::Departed));
                 }
                 Ok(ClusterOutcome::Refused(ClusterRefusal::Leaving { .. })) => return Ok(None),
-                // An earlier try of ours may have been applied unseen; it serves nobody, so go on from it.
+                // An earlier attempt may have been applied without a response. That incarnation serves no clients, so
+                // continue from it.
                 Ok(ClusterOutcome::Refused(ClusterRefusal::NotTheLast { last })) => {
                     after = last;
                     continue;
                 }
                 Ok(ClusterOutcome::Refused(ClusterRefusal::StillAlive { incarnation })) => {
-                    tracing::info!(%incarnation, "another process may serve as this node: its lease is waited for");
+                    tracing::info!(%incarnation, "another process may be serving as this node; waiting for its lease to expire");
                     tokio::select! {
                         biased;
                         () = stop.cancelled() => return Ok(None),
@@ -235,7 +235,7 @@ impl<'a> Serving<'a> {
                     let retired = standing::retired(&self.member.replication, Owner { node, incarnation });
                     let _ = tokio::time::timeout(RETIRED_WITHIN, retired).await;
                 }
-                Ok(other) => tracing::info!(?other, "the cluster does not register this node yet"),
+                Ok(other) => tracing::info!(?other, "registration rejected by the cluster; retrying"),
                 Err(error) => tracing::info!(%error, "registration not committed yet"),
             }
             tokio::select! {
@@ -246,7 +246,8 @@ impl<'a> Serving<'a> {
         }
     }
 
-    /// In words that all members read: while the cluster has noted nothing that only later releases do, in the old ones.
+    /// Builds the registration command. Uses the older form until the cluster state contains liveness data, so that
+    /// members on older releases can decode it.
     fn registration(&self, node: NodeId, after: Incarnation) -> ClusterChange {
         let (directory, addresses) = (self.member.config.directory, self.member.config.addresses.clone());
         if self.member.replication.groups().cluster().replica().read().state.liveness().is_unused() {
@@ -305,13 +306,13 @@ impl<'a> Serving<'a> {
         *unopened = if opened.is_ok() { 0 } else { *unopened + 1 };
         *self.member.not_listening.lock() = opened.clone().err();
         if let Err(error) = opened {
-            tracing::error!(%error, "the mqtt listeners do not open; trying again in a new term");
+            tracing::error!(%error, "failed to open the mqtt listeners; retrying in a new serving term");
             self.end_term(owner).await;
             tokio::time::sleep(LISTEN_PAUSE).await;
             return LeaseEnd::RanOut;
         }
         self.member.serving.store(true, Ordering::SeqCst);
-        tracing::info!("ready: clients are served");
+        tracing::info!("ready: serving clients");
         let reconciling = reconcile::run(
             Arc::clone(&self.member.replication),
             Arc::clone(&self.member.broker),
@@ -338,7 +339,7 @@ impl<'a> Serving<'a> {
                 false if rests => Order::Drained,
                 false => Order::Shutdown,
             };
-            // The lease is kept while the clients are asked to leave, so that what they still send counts.
+            // Keep renewing the lease during the drain, so that packets that clients still send are processed.
             let drain = self.drain(owner, listeners, order);
             tokio::pin!(drain);
             let mut renewing = true;
@@ -350,7 +351,7 @@ impl<'a> Serving<'a> {
                 }
             }
         } else {
-            // Sockets first: the gate lets nothing through any more, and the close must come before the fence.
+            // Close the sockets first: the gate already blocks all writes, and the close must precede the fence.
             self.member.broker.drainer.close_all(DisconnectReason::NodeLost);
             listeners.close().await;
             if !self.member.broker.drainer.all_closed(CLOSE_WITHIN).await {
@@ -369,7 +370,8 @@ impl<'a> Serving<'a> {
         self.member.replication.presence().end().await;
     }
 
-    /// The MQTT addresses of the other nodes that serve, as far as clients can reach them.
+    /// Returns the MQTT addresses of the other serving nodes, separated by spaces. Addresses internal to Kubernetes are
+    /// omitted.
     fn elsewhere(&self) -> Option<Arc<str>> {
         let groups = self.member.replication.groups();
         let applied = groups.cluster().replica().read();
@@ -382,17 +384,20 @@ impl<'a> Serving<'a> {
         (!addresses.is_empty()).then(|| addresses.join(" ").into())
     }
 
-    /// A planned stop: no new clients, those here are asked to leave, their claims are released, and the incarnation
-    /// is retired in the log before the node leaves.
+    /// Performs a planned stop: closes the listeners, disconnects the clients, releases their claims, and retires the
+    /// incarnation in the log.
     async fn drain(&self, owner: Owner, listeners: &mut dyn Listeners, order: Order) {
         listeners.close().await;
         let report = self.member.broker.drainer.drain(self.member.config.drain_budget, order, self.elsewhere()).await;
         if report.left > 0 || !report.released {
-            tracing::warn!(?report, "not every client left in time; the retirement ends their claims");
+            tracing::warn!(
+                ?report,
+                "the drain did not finish in time; retiring the incarnation ends the remaining claims"
+            );
         }
-        // Before the retirement, behind which the groups refuse what the clients acknowledged last.
+        // Flush before retiring; afterwards the inbox groups would reject the clients' last acknowledgements.
         if !self.member.replication.inboxes().settled(SETTLE_WITHIN).await {
-            tracing::warn!("an inbox group did not answer in time; its clients may get messages again");
+            tracing::warn!("an inbox group did not respond in time; its clients may receive duplicate messages");
         }
         self.member.gate.end(owner.incarnation);
         self.member.replication.inbox_routes().end();
@@ -400,16 +405,16 @@ impl<'a> Serving<'a> {
         self.retire(owner, REGISTER_WITHIN).await;
     }
 
-    /// Ends the incarnation in the log. Its gate must be closed.
+    /// Retires the incarnation in the cluster group's log. The caller must have closed its gate.
     async fn retire(&self, owner: Owner, timeout: Duration) {
         let change = ClusterChange::Retire { node: owner.node, up_to: owner.incarnation };
         if let Err(error) = self.member.replication.cluster().change(&change, timeout).await {
-            tracing::warn!(%error, "the incarnation was not retired; its lease ends it");
+            tracing::warn!(%error, "failed to retire the incarnation; it ends when its lease expires");
         }
     }
 }
 
-/// Names of pods and services, `….svc` or `….svc.cluster.local`, mean nothing outside.
+/// Returns true for pod and service names (`….svc`, `….svc.cluster.local`), which do not resolve outside Kubernetes.
 fn is_inside_kubernetes(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.split('.').any(|label| label == "svc")

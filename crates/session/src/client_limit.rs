@@ -1,30 +1,25 @@
-//! The limits that the machine of a connection sees reached, by the names they have in the configuration.
+//! The per-client limits that the connection state machine enforces, and their configuration names.
 
-/// A limit of one client, reached.
+/// A limit that a client has reached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientLimit {
-    /// It asked for a longer session expiry, and has the longest there is.
+    /// The client requested a longer session expiry and was given the maximum.
     SessionExpiry,
-    /// It asked for a longer keep-alive or none, and has the longest there is.
+    /// The client requested a longer keep-alive, or none, and was given the maximum.
     KeepAlive,
-    /// A packet.
     PacketBytes,
-    /// A payload.
     PayloadBytes,
-    /// A topic or filter.
+    /// The length of a topic name or filter.
     TopicBytes,
-    /// A topic or filter.
+    /// The number of levels in a topic name or filter.
     TopicLevels,
-    /// A client id.
     ClientIdBytes,
-    /// A topic alias.
     TopicAliases,
-    /// Messages under way from it.
+    /// The number of in-flight messages from the client.
     ReceiveMaximum,
 }
 
 impl ClientLimit {
-    /// All of them.
     pub const ALL: [ClientLimit; 9] = [
         ClientLimit::SessionExpiry,
         ClientLimit::KeepAlive,
@@ -37,7 +32,7 @@ impl ClientLimit {
         ClientLimit::ReceiveMaximum,
     ];
 
-    /// Its name: that of the key in `[limits]`, where it has one.
+    /// Returns the limit's name, which is its key in `[limits]` if it has one.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

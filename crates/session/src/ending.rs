@@ -1,93 +1,90 @@
-//! The table of endings: every way a connection can end, and what follows from it.
+//! Maps every cause of a disconnect to the recorded reason, the final packet and the handling of the will.
 
 use crate::{ConnectRefusal, DecodeFault, Order, ReasonCode};
 use rollcall_types::{DisconnectReason, Protocol};
 
-/// How far a connection had come when it ended.
+/// The stage that a connection had reached when it ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// No CONNECT yet: nobody holds anything.
+    /// CONNECT has not arrived, so there is no claim.
     AwaitingConnect,
-    /// CONNECT arrived; admission and claim are under way, CONNACK is not sent.
+    /// CONNECT has arrived. Admission and the claim are in progress, and CONNACK has not been sent.
     Claiming,
     /// CONNACK was sent.
     Open,
 }
 
-/// Every way a connection ends.
+/// Why a connection ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cause {
-    /// DISCONNECT of the client with this reason code.
+    /// The client sent DISCONNECT with this reason code.
     ClientLeft(u8),
     /// The network connection ended without DISCONNECT.
     PeerGone,
-    /// No packet within 1.5 times the keep-alive.
+    /// No packet arrived within 1.5 times the keep-alive.
     KeepAliveExpired,
-    /// No CONNECT in time.
+    /// CONNECT did not arrive, or authentication did not finish, within the connect timeout.
     ConnectTimedOut,
-    /// Bytes that are no packet.
+    /// The client sent bytes that cannot be decoded as a packet.
     Undecodable(DecodeFault),
-    /// A packet that is not allowed.
+    /// The client violated the protocol or a limit.
     Fault(Fault),
-    /// An answer is larger than the client takes (MQTT-3.1.2-24), which would wait for it for ever.
+    /// A response exceeds the client's Maximum Packet Size (MQTT-3.1.2-24). The client would wait for it forever.
     AnswerTooLarge,
-    /// CONNECT was valid and is refused.
+    /// The broker rejected a valid CONNECT.
     Refused(ConnectRefusal),
-    /// The broker ends it.
+    /// The broker closes the connection.
     Ordered(Order),
 }
 
-/// What a client did against the rules, with the code that names it.
+/// A client's violation of the protocol or of a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// The first packet is no CONNECT (MQTT-3.1.0-1): no answer.
+    /// The first packet is not CONNECT (MQTT-3.1.0-1). The broker sends no response.
     ConnectMissing,
-    /// A second CONNECT (MQTT-3.1.0-2).
+    /// The client sent a second CONNECT (MQTT-3.1.0-2).
     SecondConnect,
-    /// A field breaks its format.
+    /// A field has an invalid format.
     Malformed,
-    /// A packet that is not allowed here.
+    /// The packet is not allowed in this state or has forbidden content.
     ProtocolError,
-    /// The client id is not acceptable.
     ClientIdInvalid,
-    /// A topic name that is not acceptable.
     TopicNameInvalid,
-    /// A topic alias beyond the maximum.
+    /// The topic alias is 0 or exceeds the maximum.
     TopicAliasInvalid,
-    /// More messages under way than Receive Maximum.
+    /// The client has more messages in flight than Receive Maximum allows.
     ReceiveMaximumExceeded,
-    /// A payload or packet beyond its limit.
+    /// A payload or packet exceeds its size limit.
     PacketTooLarge,
-    /// Enhanced authentication with a method that is not known.
+    /// The client requested an unknown enhanced authentication method.
     BadAuthenticationMethod,
 }
 
-/// What the shell does at the end, in this order: farewell, close, release with the reason. Where the client has left by
-/// itself, the release comes before the close.
+/// The steps that the caller performs on disconnect, in this order: send the final packet, close the socket, and
+/// release the claim with the reason. If the client disconnected by itself, the release precedes the close.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ending {
     /// The reason recorded with the release.
     pub reason: DisconnectReason,
-    /// The last packet.
     pub farewell: Farewell,
-    /// The will is to be published.
+    /// True if the will must be published.
     pub owes_will: bool,
-    /// Why, in words for the client; empty where none is sent.
+    /// The Reason String for the client; empty if none is sent.
     pub why: &'static str,
 }
 
-/// The last packet before the close.
+/// The last packet that the broker sends before it closes the socket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Farewell {
-    /// None: just the close.
+    /// The socket is closed without a packet.
     Silent,
-    /// CONNACK with a refusal, in the form of the version.
+    /// A CONNACK that rejects the connection, encoded for this protocol version.
     ConnAck(Protocol, ReasonCode),
     /// DISCONNECT (MQTT 5).
     Disconnect(ReasonCode),
 }
 
-/// The one table.
+/// Returns the disconnect steps for a cause, given the connection's phase and protocol version.
 #[must_use]
 pub fn ending(cause: Cause, phase: Phase, protocol: Option<Protocol>) -> Ending {
     let (reason, code) = match cause {
@@ -118,27 +115,27 @@ pub fn ending(cause: Cause, phase: Phase, protocol: Option<Protocol>) -> Ending 
 fn why(cause: Cause) -> &'static str {
     match cause {
         Cause::ClientLeft(_) | Cause::PeerGone | Cause::ConnectTimedOut => "",
-        Cause::KeepAliveExpired => "nothing was received within one and a half times the keep-alive",
+        Cause::KeepAliveExpired => "no packet was received within 1.5 times the keep-alive",
         Cause::Undecodable(fault) => fault.text(),
         Cause::Fault(fault) => fault.text(),
-        Cause::AnswerTooLarge => "an answer is larger than Maximum Packet Size",
+        Cause::AnswerTooLarge => "a response exceeds the client's Maximum Packet Size",
         Cause::Refused(refusal) => refusal.text(),
         Cause::Ordered(order) => match order {
-            Order::Takeover => "a newer connection uses the client id",
-            Order::Kick => "an operator ended the connection",
+            Order::Takeover => "a newer connection took over the client id",
+            Order::Kick => "an operator closed the connection",
             Order::NodeLost => "",
             Order::Shutdown => "this node is shutting down",
-            Order::Drained => "this node serves nobody for a while",
-            Order::Moved => "this node leaves the cluster",
-            Order::NotAuthorized => "a permission was withdrawn",
+            Order::Drained => "this node is being drained; connect to another node",
+            Order::Moved => "this node is leaving the cluster; connect to another node",
+            Order::NotAuthorized => "a permission was revoked",
             Order::AuthenticationExpired => "the credentials have expired",
-            Order::QuotaExceeded => "a limit was passed",
+            Order::QuotaExceeded => "a quota or limit was exceeded",
         },
     }
 }
 
-/// Before CONNACK a refusal is a CONNACK, where the version has a code for it; a takeover, kick or timeout is not a
-/// refusal and has none.
+/// Returns the final packet for a connection that has not received CONNACK. A rejection is sent as CONNACK if the
+/// protocol version has a code for it. A takeover, kick or timeout sends no packet.
 fn before_connack(cause: Cause, code: ReasonCode, protocol: Protocol) -> Farewell {
     let has_code = match protocol {
         Protocol::V31 | Protocol::V311 => code.v3_return_code().is_some(),
@@ -190,17 +187,17 @@ fn ordered(order: Order) -> (DisconnectReason, Option<ReasonCode>) {
 }
 
 impl Fault {
-    /// Why, in words for the client.
+    /// Returns the Reason String for the client.
     fn text(self) -> &'static str {
         match self {
             Fault::ConnectMissing => "",
-            Fault::SecondConnect => "a second CONNECT",
+            Fault::SecondConnect => "CONNECT was sent twice on the same connection",
             Fault::Malformed => "a packet is malformed",
-            Fault::ProtocolError => "a packet is not allowed here, or holds what it may not",
+            Fault::ProtocolError => "a packet is not allowed in this state or has forbidden content",
             Fault::ClientIdInvalid => "the client id is empty or too long",
             Fault::TopicNameInvalid => "the topic has wildcards, is too long or has too many levels",
             Fault::TopicAliasInvalid => "the topic alias is 0 or greater than Topic Alias Maximum",
-            Fault::ReceiveMaximumExceeded => "more messages are under way than Receive Maximum",
+            Fault::ReceiveMaximumExceeded => "more messages are in flight than Receive Maximum allows",
             Fault::PacketTooLarge => "the payload is too large",
             Fault::BadAuthenticationMethod => "the authentication method is not supported",
         }

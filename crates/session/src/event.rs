@@ -1,4 +1,4 @@
-//! What can happen to a connection, and what its shell must do.
+//! The inputs (events) and outputs (effects) of the connection state machine.
 
 use crate::{
     AuthAnswer, Authenticating, ClientLimit, ConnectRefusal, ConnectRequest, DecodeFault, Ending, Outgoing, Packet,
@@ -10,209 +10,190 @@ use std::{
     sync::Arc,
 };
 
-/// What happened.
+/// An input to the connection state machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// The client sent a packet.
     Packet(Packet),
-    /// The client sent bytes that are no packet.
+    /// The client sent bytes that cannot be decoded as a packet.
     Undecodable(DecodeFault),
-    /// The network connection is gone.
+    /// The network connection was closed or failed.
     PeerGone,
-    /// Time passed; a deadline may have come.
+    /// A timer fired, so a deadline may have passed.
     Tick,
-    /// The same amid a packet of the client that is still on its way; its bytes came last at this time.
+    /// Like [`Event::Tick`], but a packet is partly received. Holds the time at which its latest bytes arrived.
     AmidPacket(BootTime),
-    /// For so many milliseconds nothing was read from the client, whatever it sent; now it is again.
+    /// The broker resumed reading from the client after a pause of this many milliseconds.
     NotRead(u64),
-    /// An answer does not fit what the client takes (Maximum Packet Size), and cannot be left out either.
+    /// A mandatory response exceeds the client's Maximum Packet Size.
     AnswerTooLarge,
-    /// The claim is committed and the gate was open just now: the answer to [`Effect::Admit`].
+    /// The result of [`Effect::Admit`] if the claim is committed and the node's lease was valid just now.
     Admitted {
-        /// A session of the client was there and goes on.
+        /// True if an existing session is resumed.
         session_present: bool,
     },
-    /// The connection is not let in: the answer to [`Effect::Admit`].
+    /// The result of [`Effect::Admit`] if the connection is rejected.
     Refused(ConnectRefusal),
-    /// The answer to [`Effect::Publish`] with a receipt.
-    Published {
-        /// Which publish.
-        receipt: Receipt,
-        /// What became of it.
-        verdict: PublishVerdict,
-    },
-    /// The answer to [`Effect::Subscribe`].
+    /// The result of an [`Effect::Publish`] that had a receipt.
+    Published { receipt: Receipt, verdict: PublishVerdict },
+    /// The result of [`Effect::Subscribe`].
     Subscribed {
         /// Packet identifier of the SUBSCRIBE.
         packet_id: NonZeroU16,
-        /// What was asked, as in [`Effect::Subscribe`].
+        /// The subscription identifier from [`Effect::Subscribe`].
         subscription_id: Option<NonZeroU32>,
-        /// The filters asked for, in order.
+        /// The requested filters, in order.
         filters: Vec<RequestedSubscription>,
-        /// One answer for each filter, in order.
+        /// One result per filter, in order.
         answers: Vec<SubscribeAnswer>,
     },
-    /// The answer to [`Effect::Unsubscribe`].
+    /// The result of [`Effect::Unsubscribe`].
     Unsubscribed {
         /// Packet identifier of the UNSUBSCRIBE.
         packet_id: NonZeroU16,
-        /// One for each filter, in order.
+        /// One result per filter, in order.
         answers: Vec<UnsubscribeAnswer>,
     },
-    /// The answer to [`Effect::BeginAuthentication`] or [`Effect::ContinueAuthentication`].
+    /// The result of [`Effect::BeginAuthentication`] or [`Effect::ContinueAuthentication`].
     Authenticated(AuthAnswer),
-    /// The keep-alive is another one from now on: never 0, and only of a connection that has one.
+    /// The keep-alive changed to this many seconds. Neither the old nor the new value may be 0.
     KeepAlive(u16),
-    /// The broker ends the connection.
+    /// The broker closes the connection.
     Order(Order),
 }
 
-/// What the shell must do, in order.
+/// An action that the caller must perform. Effects must be performed in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// Ask for admission and claim the client id; answer with [`Event::Admitted`] or [`Event::Refused`].
+    /// Request admission and claim the client id. Respond with [`Event::Admitted`] or [`Event::Refused`].
     Admit(Box<ConnectRequest>),
-    /// Ask the authenticator of this method; answer with [`Event::Authenticated`]. Before CONNACK the account it proves is
-    /// the one to admit.
+    /// Call the authenticator for this method and respond with [`Event::Authenticated`]. Before CONNACK, the user that
+    /// it authenticates is the one to admit.
     BeginAuthentication(Box<Authenticating>),
-    /// Hand the client's answer to the authenticator asked before; answer with [`Event::Authenticated`].
+    /// Pass the client's response to the same authenticator and respond with [`Event::Authenticated`].
     ContinueAuthentication(Vec<u8>),
-    /// Send a packet, through the gate; an AUTH before CONNACK goes out without.
+    /// Send a packet after checking that the node's lease is valid. An AUTH before CONNACK skips this check.
     Send(Outgoing),
-    /// Hand a message on; answer with [`Event::Published`] when there is a receipt.
+    /// Dispatch a message. If there is a receipt, respond with [`Event::Published`].
     Publish {
-        /// The message.
         message: Arc<Message>,
-        /// QoS 1 and 2: what must be acknowledged.
+        /// Identifies the publish to acknowledge; `None` for QoS 0.
         receipt: Option<Receipt>,
     },
-    /// Subscribe; answer with [`Event::Subscribed`]. `None` stands for a filter already refused with the code beside.
+    /// Add subscriptions and respond with [`Event::Subscribed`].
     Subscribe {
-        /// Packet identifier to answer.
         packet_id: NonZeroU16,
-        /// Subscription identifier.
         subscription_id: Option<NonZeroU32>,
-        /// What the client sent along.
         user: UserProperties,
-        /// Filters; those with a code are refused already and keep their place.
+        /// The filters in request order. A filter with a reason code is already rejected, but keeps its position in
+        /// SUBACK.
         filters: Vec<(RequestedSubscription, Option<ReasonCode>)>,
     },
-    /// Unsubscribe; answer with [`Event::Unsubscribed`].
-    Unsubscribe {
-        /// Packet identifier to answer.
-        packet_id: NonZeroU16,
-        /// Topic filters.
-        filters: Vec<String>,
-        /// What the client sent along.
-        user: UserProperties,
-    },
-    /// Hand the retained messages that match to the client's session, with the RETAIN flag: the subscriptions were made
-    /// and SUBACK is on its way.
+    /// Remove subscriptions and respond with [`Event::Unsubscribed`].
+    Unsubscribe { packet_id: NonZeroU16, filters: Vec<String>, user: UserProperties },
+    /// Queue the matching retained messages in the client's session, with the RETAIN flag set. The subscriptions
+    /// already exist, and SUBACK precedes this effect.
     SendRetained {
-        /// Subscription identifier.
         subscription_id: Option<NonZeroU32>,
-        /// Filters for which retained messages are due.
+        /// The filters whose retained messages must be sent.
         filters: Vec<RequestedSubscription>,
     },
-    /// Count that a limit was reached. What follows from that is among the other effects.
+    /// Count that a limit was reached. Any consequences are separate effects.
     LimitReached(ClientLimit),
-    /// Say farewell, close the socket, then release; release first where the client has left. Nothing follows it.
+    /// Send the final packet, close the socket, and release the claim. If the client disconnected by itself, release
+    /// first. This is always the last effect.
     End(Ending),
 }
 
-/// The broker's reason to end a connection.
+/// Why the broker closes a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Order {
-    /// A newer connection took the client id.
+    /// A newer connection took over the client id.
     Takeover,
-    /// An operator ended it.
+    /// An operator closed the connection.
     Kick,
-    /// The node's incarnation is over: not a word.
+    /// The node's incarnation has ended. No packet is sent.
     NodeLost,
-    /// The node drains to stop.
+    /// The node is draining before it stops.
     Shutdown,
-    /// The node drains, and stays a member.
+    /// The node is draining but remains a cluster member.
     Drained,
-    /// The node drains to leave the cluster for good.
+    /// The node is draining to leave the cluster permanently.
     Moved,
-    /// A permission was withdrawn.
+    /// A permission was revoked.
     NotAuthorized,
-    /// The credentials' time ran out.
+    /// The client's credentials expired.
     AuthenticationExpired,
-    /// A limit was passed.
+    /// A quota or limit was exceeded.
     QuotaExceeded,
 }
 
-/// What an acknowledgement belongs to.
+/// Identifies the PUBLISH that an acknowledgement refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receipt {
-    /// Packet identifier.
     pub packet_id: NonZeroU16,
-    /// QoS 2; otherwise QoS 1.
+    /// True for QoS 2, false for QoS 1.
     pub exactly_once: bool,
 }
 
-/// What became of a publish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PublishVerdict {
-    /// Every matching session has it.
+    /// Every matching session accepted the message.
     Accepted {
-        /// Some session matched, or may have: on other nodes that is not known. MQTT 5 clients are notified when none did.
+        /// True if a session matched or may have matched; matches on other nodes are not known. MQTT 5 clients are
+        /// notified if none matched.
         matched: bool,
     },
     /// The client may not publish to this topic.
     NotAuthorized,
-    /// Not every session that matches could be reached in time; whether some have it is unknown.
+    /// Some matching sessions could not be reached in time. It is unknown which sessions received the message.
     Failed,
-    /// Over the instance's quota, or the node has no grant.
+    /// The instance's quota is exceeded, or this node has no quota grant.
     OverQuota {
         /// Milliseconds to wait, at least 1.
         retry_after_ms: u64,
     },
-    /// A message for one client that is not online: accepted, and nobody gets it.
+    /// The message is addressed to a single client that is offline. It is accepted but not delivered.
     NoReceiver,
-    /// A limit of retained messages is reached: nobody gets it.
+    /// A limit on retained messages is reached. The message is not delivered.
     RetainedLimit,
     /// A subscriber's queue is full, and `limits.queue_full` is `reject`.
     QueueFull {
         /// Other subscribers may have received the message.
         may_have_happened: bool,
     },
-    /// What must be committed first could not be, or a client's owner could not be found out: nobody was given it, try
-    /// again.
+    /// A required commit failed, or a client's owner could not be determined. The message was not delivered, and the
+    /// publisher should retry.
     Unavailable {
-        /// It may have been committed all the same.
+        /// True if the commit may have succeeded despite the error.
         may_have_happened: bool,
     },
 }
 
-/// What became of one filter of a SUBSCRIBE.
+/// The result for one filter of a SUBSCRIBE.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SubscribeAnswer {
-    /// Granted.
     Granted {
-        /// The QoS asked for.
+        /// The granted QoS, which equals the requested one.
         qos: QoS,
-        /// The session had no subscription with this filter, which decides whether retained messages are due.
+        /// True if the session had no subscription with this filter. This affects whether retained messages are sent.
         is_new: bool,
     },
-    /// Refused.
     Refused(ReasonCode),
 }
 
-/// What became of one filter of an UNSUBSCRIBE.
+/// The result for one filter of an UNSUBSCRIBE.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UnsubscribeAnswer {
-    /// The subscription is gone.
     Removed,
-    /// There was none.
     NoneThere,
-    /// More than allowed in a second: nothing changed. MQTT 3 has no code for this, and has to wait instead.
+    /// The rate limit was exceeded and nothing changed. MQTT 3 has no code for this, so its clients are delayed
+    /// instead.
     OverRate,
 }
 
 impl Event {
-    /// Whether the session has a part in it. The others can be handled without its lock.
+    /// Returns true if handling this event needs the session. Other events can be handled without locking it.
     #[must_use]
     pub fn concerns_session(&self) -> bool {
         match self {

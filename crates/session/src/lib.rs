@@ -1,17 +1,15 @@
-//! The protocol machine of one MQTT connection, and the state of the session behind it.
+//! The protocol state machine of one MQTT connection, and the state of its session.
 //!
-//! [`Connection::handle`] takes what happened and when, and returns what the shell must do. Every way a connection can
-//! end leaves by one door, [`Effect::End`], whose content comes from one table ([`ending()`]). Time arrives as an
-//! argument; randomness (for assigned client ids) is given at the start.
+//! [`Connection::handle`] takes an event and the current time, and returns the effects that the caller must perform.
+//! Every connection ends with [`Effect::End`], whose content is computed in `ending.rs`. The caller supplies the time
+//! with each event, and the randomness for assigned client ids at construction.
 //!
-//! [`Session`] is what may outlive the connection: the queue towards the client, the messages under way both ways, and
-//! the packet identifiers. It is lent to [`Connection::handle`] by whoever keeps it, takes messages while no connection
-//! is there, and can be exported and imported ([`SessionState`]).
+//! [`Session`] is the state that can outlive the connection: the outgoing queue, the in-flight messages in both
+//! directions, and the packet identifiers. Its owner lends it to [`Connection::handle`]. It accepts messages while the
+//! client is offline, and can be exported and imported as [`SessionState`].
 //!
-//! What does not belong here: bytes and codecs (packets arrive decoded and neutral of the version), sockets, tasks,
-//! clocks, permissions, quotas, the subscription trie, the registry of connections, and what is known of other nodes.
-//!
-//! Start reading at [`Connection`] and [`Session`]; `ending.rs` is the table of endings.
+//! This crate performs no I/O and works on decoded, version-independent packets. Permissions, quotas, subscription
+//! matching and cluster state belong to other crates.
 
 #![forbid(unsafe_code)]
 

@@ -1,38 +1,38 @@
-//! The limits a connection is held to, and their defaults.
+//! The limits that apply to a connection, and their defaults.
 
 use crate::ClientLimit;
 use std::num::NonZeroU16;
 
-/// QoS 1 and 2 messages under way to an MQTT 3 client where nothing else is set.
+/// Default limit on in-flight QoS 1 and 2 messages to an MQTT 3 client.
 pub const INFLIGHT_V3: u16 = 16;
 
-/// Limits of one listener's connections. 0 switches a limit off where the field says so.
+/// The limits for one listener's connections.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// From the opening of the socket to a complete CONNECT, in milliseconds; 0 = off.
+    /// Maximum time from the opening of the socket to a complete CONNECT, in milliseconds; 0 disables the timeout.
     pub connect_timeout_ms: u64,
-    /// Longest keep-alive granted to an MQTT 5 client, in seconds (Server Keep Alive); 0 = off. MQTT 3 has no way to
-    /// tell the client another value, so its clients keep theirs.
+    /// Longest keep-alive granted to an MQTT 5 client, in seconds (Server Keep Alive); 0 means no limit. MQTT 3 clients
+    /// keep their own value, because the protocol cannot notify them of another.
     pub keep_alive_max_s: u16,
-    /// Longest session expiry granted, in seconds; 0 = off: MQTT 5 clients have what they ask for, and sessions of MQTT 3,
-    /// which cannot ask, are kept for ever.
+    /// Longest session expiry granted, in seconds. With 0 there is no limit: MQTT 5 clients get the expiry they
+    /// request, and persistent MQTT 3 sessions never expire.
     pub session_expiry_max_s: u32,
     /// Largest packet accepted, in bytes, announced to MQTT 5 clients (Maximum Packet Size).
     pub packet_bytes_max: u32,
-    /// Largest application payload accepted, in bytes; 0 = off.
+    /// Largest payload accepted, in bytes; 0 means no limit.
     pub payload_bytes_max: u32,
-    /// Longest topic name or filter accepted, in bytes; 0 = off.
+    /// Longest topic name or filter accepted, in bytes; 0 means no limit.
     pub topic_bytes_max: usize,
-    /// Most levels of a topic name or filter; 0 = off.
+    /// Maximum number of levels in a topic name or filter; 0 means no limit.
     pub topic_levels_max: usize,
     /// Longest client id accepted, in bytes.
     pub client_id_bytes_max: usize,
-    /// QoS 1 and 2 messages an MQTT 5 client may have under way towards the broker (Receive Maximum). At least 1.
+    /// Maximum number of in-flight QoS 1 and 2 messages from an MQTT 5 client (Receive Maximum). At least 1.
     pub receive_maximum: u16,
-    /// Topic aliases an MQTT 5 client may use (Topic Alias Maximum); 0 = off.
+    /// Maximum number of topic aliases that an MQTT 5 client may use (Topic Alias Maximum); 0 disables aliases.
     pub topic_alias_maximum: u16,
-    /// QoS 1 and 2 messages under way to a client, beside its Receive Maximum. `None`: [`INFLIGHT_V3`] for MQTT 3, which
-    /// has no Receive Maximum, and for MQTT 5 as many as the client takes.
+    /// Limit on in-flight QoS 1 and 2 messages to a client, applied in addition to its Receive Maximum. With `None`,
+    /// MQTT 3 clients get [`INFLIGHT_V3`] and MQTT 5 clients get their Receive Maximum.
     pub client_inflight: Option<NonZeroU16>,
 }
 
@@ -55,20 +55,20 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// The session expiry in force for one that was asked for, in seconds.
+    /// Returns the requested session expiry, capped at the configured maximum.
     #[must_use]
     pub fn session_expiry_s(&self, asked_s: u32) -> u32 {
         if self.session_expiry_max_s == 0 { asked_s } else { asked_s.min(self.session_expiry_max_s) }
     }
 
-    /// Whether a topic name or filter is within the limits of length and depth.
+    /// Returns true if a topic name or filter is within the length and level limits.
     #[must_use]
     pub fn topic_fits(&self, topic: &str) -> bool {
         (self.topic_bytes_max == 0 || topic.len() <= self.topic_bytes_max)
             && (self.topic_levels_max == 0 || rollcall_types::topic_levels(topic) <= self.topic_levels_max)
     }
 
-    /// The limit that a topic name or filter passes, if any.
+    /// Returns the limit that a topic name or filter exceeds, if any.
     #[must_use]
     pub fn passed_by_topic(&self, topic: &str) -> Option<ClientLimit> {
         if self.topic_bytes_max > 0 && topic.len() > self.topic_bytes_max {
@@ -77,7 +77,6 @@ impl Limits {
         (!self.topic_fits(topic)).then_some(ClientLimit::TopicLevels)
     }
 
-    /// Whether a payload is within its limit.
     #[must_use]
     pub fn payload_fits(&self, payload: &[u8]) -> bool {
         self.payload_bytes_max == 0 || u32::try_from(payload.len()).is_ok_and(|len| len <= self.payload_bytes_max)

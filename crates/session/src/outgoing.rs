@@ -1,4 +1,4 @@
-//! Packets to a client, neutral of the protocol version.
+//! Packets to a client, independent of the protocol version.
 
 use crate::{
     Auth, OutgoingPublish, ReasonCode,
@@ -6,52 +6,41 @@ use crate::{
 };
 use std::{num::NonZeroU16, sync::Arc};
 
-/// One packet to a client. What MQTT 3 cannot say is left out by the encoder.
+/// A packet to a client. For MQTT 3, the encoder omits the fields that only MQTT 5 has.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outgoing {
-    /// CONNACK.
     ConnAck(Box<ConnAck>),
-    /// PUBLISH.
     Publish(OutgoingPublish),
-    /// PUBACK.
     PubAck(NonZeroU16, ReasonCode),
-    /// PUBREC.
     PubRec(NonZeroU16, ReasonCode),
-    /// PUBREL.
     PubRel(NonZeroU16, ReasonCode),
-    /// PUBCOMP.
     PubComp(NonZeroU16, ReasonCode),
-    /// SUBACK, one answer for each filter.
+    /// SUBACK, with one result per filter.
     SubAck(NonZeroU16, Vec<SubscribeAnswer>),
-    /// UNSUBACK; MQTT 3 has no answers in it.
+    /// UNSUBACK. MQTT 3 omits the results.
     UnsubAck(NonZeroU16, Vec<UnsubscribeAnswer>),
-    /// PINGRESP.
     PingResp,
     /// AUTH (MQTT 5 only).
     Auth(Box<Auth>),
     /// DISCONNECT (MQTT 5 only).
     Disconnect {
-        /// Why.
         code: ReasonCode,
-        /// Where to connect instead, for a node that drains: a list separated by spaces (MQTT 5.0, 4.13).
+        /// A space-separated list of servers to use instead of a draining node (MQTT 5.0, 4.13).
         server_reference: Option<Arc<str>>,
-        /// Why, in words; empty for none.
+        /// The Reason String; empty if none is sent.
         why: &'static str,
     },
 }
 
-/// CONNACK.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnAck {
-    /// Success or why not.
     pub code: ReasonCode,
-    /// The session was resumed.
     pub session_present: bool,
-    /// The id the broker chose (MQTT 5).
+    /// The client id that the broker assigned (MQTT 5).
     pub assigned_client_id: Option<String>,
-    /// The keep-alive in force when it is not the one asked for, in seconds.
+    /// The effective keep-alive in seconds, if it differs from the requested one.
     pub server_keep_alive_s: Option<u16>,
-    /// The session expiry in force when it is not the one asked for, in seconds.
+    /// The effective session expiry in seconds, if it differs from the requested one.
     pub session_expiry_s: Option<u32>,
     /// Receive Maximum of the broker.
     pub receive_maximum: u16,
@@ -59,14 +48,14 @@ pub struct ConnAck {
     pub packet_bytes_max: u32,
     /// Topic Alias Maximum of the broker.
     pub topic_alias_maximum: u16,
-    /// The authentication method of CONNECT, with the last data for the client (MQTT 5).
+    /// The authentication method from CONNECT and the final authentication data for the client (MQTT 5).
     pub authentication: Option<(String, Vec<u8>)>,
-    /// Why not, in words (MQTT 5); empty for none.
+    /// The Reason String of a rejection (MQTT 5); empty if none is sent.
     pub why: &'static str,
 }
 
 impl ConnAck {
-    /// A refusal.
+    /// Creates a CONNACK that rejects the connection.
     #[must_use]
     pub fn refused(code: ReasonCode, why: &'static str) -> Self {
         ConnAck {

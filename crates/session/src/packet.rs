@@ -1,4 +1,4 @@
-//! Packets of a client, decoded and neutral of the protocol version.
+//! Decoded packets from a client, independent of the protocol version.
 
 use crate::{Auth, ReasonCode};
 use rollcall_types::{Message, Protocol, QoS, Will};
@@ -7,39 +7,27 @@ use std::{fmt, num::NonZeroU16, num::NonZeroU32, sync::Arc};
 /// One packet from a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Packet {
-    /// CONNECT.
     Connect(Box<Connect>),
-    /// PUBLISH.
     Publish(Publish),
-    /// PUBACK; whatever its reason code, it ends the message's way.
+    /// PUBACK with a reason code below 0x80. It completes the delivery.
     PubAck(NonZeroU16),
     /// PUBACK with a reason code of 0x80 or above.
     PubAckRefusing(NonZeroU16),
-    /// PUBREC.
     PubRec {
-        /// Packet identifier.
         packet_id: NonZeroU16,
-        /// MQTT 5: its reason code says that the client did not take the message.
+        /// MQTT 5: true if the reason code shows that the client rejected the message.
         refused: bool,
     },
-    /// PUBREL.
     PubRel(NonZeroU16),
-    /// PUBCOMP.
     PubComp(NonZeroU16),
-    /// SUBSCRIBE.
     Subscribe(Subscribe),
-    /// UNSUBSCRIBE.
     Unsubscribe {
-        /// Packet identifier.
         packet_id: NonZeroU16,
-        /// Topic filters.
         filters: Vec<String>,
         /// MQTT 5: user properties.
         user: UserProperties,
     },
-    /// PINGREQ.
     PingReq,
-    /// DISCONNECT.
     Disconnect {
         /// Reason code; 0 in MQTT 3.
         reason: u8,
@@ -53,7 +41,7 @@ pub enum Packet {
 }
 
 impl Packet {
-    /// The message in it: that of a PUBLISH, or the will of a CONNECT.
+    /// Returns the message of a PUBLISH or the will message of a CONNECT.
     pub fn message_mut(&mut self) -> Option<&mut Message> {
         match self {
             Packet::Publish(publish) => Some(Arc::make_mut(&mut publish.message)),
@@ -63,38 +51,33 @@ impl Packet {
     }
 }
 
-/// CONNECT.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Connect {
-    /// Version spoken.
     pub protocol: Protocol,
-    /// Client id; empty asks for an assigned one.
+    /// Empty if the client wants the broker to assign an id.
     pub client_id: String,
     /// Clean Start (v5), Clean Session (v3).
     pub clean_start: bool,
-    /// Keep-alive in seconds; 0 = off.
+    /// Keep-alive in seconds; 0 disables it.
     pub keep_alive_s: u16,
-    /// User name.
     pub username: Option<String>,
-    /// Password.
     pub password: Option<Password>,
-    /// The will, its delay included.
     pub will: Option<Will>,
     /// MQTT 5: session expiry in seconds; 0 when absent.
     pub session_expiry_s: u32,
-    /// MQTT 5: QoS 1 and 2 messages the client takes at a time; 65 535 when absent.
+    /// MQTT 5: maximum number of in-flight QoS 1 and 2 messages that the client accepts; 65 535 when absent.
     pub receive_maximum: u16,
-    /// MQTT 5: topic aliases the client takes; 0 when absent.
+    /// MQTT 5: maximum number of topic aliases that the client accepts; 0 when absent.
     pub topic_alias_maximum: u16,
     /// MQTT 5: authentication method.
     pub authentication_method: Option<String>,
     /// MQTT 5: authentication data.
     pub authentication_data: Vec<u8>,
-    /// MQTT 5: user properties, by name.
+    /// MQTT 5: user properties as name-value pairs.
     pub user_properties: Vec<(String, String)>,
 }
 
-/// A password. Its `Debug` form reveals nothing.
+/// A password that is redacted in `Debug` output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(pub Vec<u8>);
 
@@ -104,44 +87,38 @@ impl fmt::Debug for Password {
     }
 }
 
-/// PUBLISH.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Publish {
-    /// The message; its topic is empty when only an alias was sent. Shared from the start, as it will be by all who get
-    /// it: a packet is handed from step to step, and is small this way.
+    /// The topic is empty if the client sent only an alias. The message is in an `Arc` from the start, because all
+    /// subscribers will share it and because this keeps the packet cheap to move.
     pub message: Arc<Message>,
-    /// Packet identifier of QoS 1 and 2.
+    /// Set for QoS 1 and 2 only.
     pub packet_id: Option<NonZeroU16>,
-    /// DUP flag.
     pub dup: bool,
-    /// MQTT 5: a topic alias was sent.
+    /// MQTT 5: the topic alias, if the client sent one.
     pub topic_alias: Option<u16>,
-    /// MQTT 5: a subscription identifier was sent, which a client must not (MQTT-3.3.4-6).
+    /// MQTT 5: true if the packet has a subscription identifier, which clients must not send (MQTT-3.3.4-6).
     pub has_subscription_id: bool,
 }
 
-/// SUBSCRIBE.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Subscribe {
-    /// Packet identifier.
     pub packet_id: NonZeroU16,
     /// MQTT 5: subscription identifier.
     pub subscription_id: Option<NonZeroU32>,
     /// MQTT 5: user properties.
     pub user: UserProperties,
-    /// What is asked for.
     pub filters: Vec<RequestedSubscription>,
 }
 
-/// Names and values that a client sent along, in its order.
+/// The name-value pairs of MQTT 5 user properties, in the order the client sent them.
 pub type UserProperties = Vec<(String, String)>;
 
 /// One topic filter of a SUBSCRIBE with its options (MQTT 5.0, 3.8.3.1).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RequestedSubscription {
-    /// Topic filter.
     pub filter: String,
-    /// Maximum QoS asked for.
+    /// The requested maximum QoS.
     pub qos: QoS,
     /// Do not send back the subscriber's own messages.
     pub no_local: bool,
@@ -154,46 +131,47 @@ pub struct RequestedSubscription {
 /// Retain Handling of a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum RetainHandling {
-    /// At each SUBSCRIBE.
+    /// Sends retained messages on every SUBSCRIBE.
     #[default]
     AtSubscribe,
-    /// Only when the subscription is new.
+    /// Sends retained messages only if the subscription is new.
     AtNewSubscribe,
-    /// Never.
     Never,
 }
 
-/// Why bytes are no packet, as far as the protocol cares.
+/// Why the received bytes could not be decoded as a packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DecodeFault {
-    /// The first packet is no CONNECT or names another protocol, or bytes break off where no answer is due.
+    /// The first packet is not CONNECT or names another protocol, or the input is truncated where no response is
+    /// required.
     NotMqtt,
-    /// CONNECT with a protocol level that is not spoken here.
+    /// CONNECT has an unsupported protocol level.
     UnsupportedLevel(u8),
-    /// MQTT 3.1.1: an empty client id without clean session (MQTT-3.1.3-8), which is answered before all else.
+    /// MQTT 3.1.1: the client id is empty without Clean Session (MQTT-3.1.3-8). This is reported before any other
+    /// error.
     EmptyClientId(Protocol),
-    /// The bytes break the packet format. The version is known once CONNECT named it.
+    /// The bytes violate the packet format. Holds the protocol version if CONNECT has named it.
     Malformed(Option<Protocol>),
-    /// The packet is not allowed by the rules of its fields.
+    /// A field has a value that the protocol forbids.
     ProtocolError(Option<Protocol>),
-    /// The packet is larger than allowed.
+    /// The packet exceeds the size limit.
     TooLarge(Option<Protocol>),
 }
 
 impl DecodeFault {
-    /// What it is, in words for the client.
+    /// Returns the Reason String for the client.
     pub(crate) fn text(self) -> &'static str {
         match self {
             DecodeFault::NotMqtt => "",
-            DecodeFault::UnsupportedLevel(_) => "this protocol level is not spoken here",
-            DecodeFault::EmptyClientId(_) => "an empty client id needs a clean session",
+            DecodeFault::UnsupportedLevel(_) => "this protocol version is not supported",
+            DecodeFault::EmptyClientId(_) => "an empty client id requires a clean session",
             DecodeFault::Malformed(_) => "a packet is malformed",
-            DecodeFault::ProtocolError(_) => "a field of a packet breaks a rule",
+            DecodeFault::ProtocolError(_) => "a packet field has a value that the protocol forbids",
             DecodeFault::TooLarge(_) => "a packet is larger than Maximum Packet Size",
         }
     }
 
-    /// The version the client named, where it did.
+    /// Returns the protocol version in which to respond, if it is known.
     #[must_use]
     pub fn protocol(self) -> Option<Protocol> {
         match self {
@@ -206,7 +184,7 @@ impl DecodeFault {
         }
     }
 
-    /// The code that names the fault; `None` where no answer is due.
+    /// Returns the reason code for the fault, or `None` if no response is sent.
     #[must_use]
     pub fn reason_code(self) -> Option<ReasonCode> {
         match self {
@@ -220,8 +198,9 @@ impl DecodeFault {
     }
 }
 
-/// The version in which a level that is not spoken is answered: levels above 5 are of later versions, which know the
-/// CONNACK of 5, and 2 was never one; all others, bridges' 0x83 and 0x84 among them, know that of 3.
+/// Returns the version in which to reject an unsupported protocol level. Levels above 5 are future versions, which
+/// understand the MQTT 5 CONNACK; level 2, which never existed, is treated the same way. All other levels, including
+/// the bridge levels 0x83 and 0x84, get the MQTT 3 CONNACK.
 fn answer_version(level: u8) -> Protocol {
     if level == 2 || (6..0x80).contains(&level) { Protocol::V5 } else { Protocol::V311 }
 }

@@ -1,4 +1,4 @@
-//! Reason codes that the broker sends (MQTT 5.0, 2.4), and what MQTT 3 has instead.
+//! The reason codes that the broker sends (MQTT 5.0, 2.4), and their MQTT 3 equivalents.
 
 /// A reason code of CONNACK, PUBACK, PUBREC, PUBCOMP, SUBACK, UNSUBACK or DISCONNECT.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -6,83 +6,70 @@
 pub enum ReasonCode {
     /// Success, normal disconnection, QoS 0 granted.
     Success = 0x00,
-    /// QoS 1 granted.
     GrantedQos1 = 0x01,
-    /// QoS 2 granted.
     GrantedQos2 = 0x02,
-    /// DISCONNECT of a client that wants its will published.
+    /// DISCONNECT: the client wants its will to be published.
     DisconnectWithWill = 0x04,
-    /// The message is accepted and nobody subscribes to it.
+    /// The message was accepted, but no subscription matches it.
     NoMatchingSubscribers = 0x10,
     /// UNSUBACK: there was no such subscription.
     NoSubscriptionExisted = 0x11,
-    /// No better code.
+    /// No more specific code applies.
     UnspecifiedError = 0x80,
     /// The packet cannot be parsed.
     MalformedPacket = 0x81,
-    /// The packet is not allowed here.
+    /// The packet violates the protocol.
     ProtocolError = 0x82,
-    /// The packet is valid and not accepted.
+    /// The packet is valid, but this server does not accept it.
     ImplementationSpecificError = 0x83,
-    /// Unsupported protocol version.
     UnsupportedProtocolVersion = 0x84,
-    /// The client id is not valid.
     ClientIdentifierNotValid = 0x85,
-    /// User name or password wrong.
     BadUserNameOrPassword = 0x86,
-    /// Not authorized.
     NotAuthorized = 0x87,
-    /// The server cannot serve now.
     ServerUnavailable = 0x88,
     /// The server is busy; try again later.
     ServerBusy = 0x89,
     /// The client is blocked.
     Banned = 0x8A,
-    /// The server shuts down.
     ServerShuttingDown = 0x8B,
-    /// The authentication method is not supported.
     BadAuthenticationMethod = 0x8C,
     /// Nothing was received within 1.5 times the keep-alive.
     KeepAliveTimeout = 0x8D,
     /// A newer connection uses the same client id.
     SessionTakenOver = 0x8E,
-    /// The topic filter is well formed and not accepted.
+    /// The topic filter is well formed, but not accepted.
     TopicFilterInvalid = 0x8F,
-    /// The topic name is well formed and not accepted.
+    /// The topic name is well formed, but not accepted.
     TopicNameInvalid = 0x90,
-    /// The packet identifier is in use.
     PacketIdentifierInUse = 0x91,
-    /// The packet identifier is not known.
     PacketIdentifierNotFound = 0x92,
-    /// More messages under way than Receive Maximum allows.
+    /// More messages are in flight than Receive Maximum allows.
     ReceiveMaximumExceeded = 0x93,
     /// The topic alias is greater than the maximum, or 0.
     TopicAliasInvalid = 0x94,
     /// The packet is larger than Maximum Packet Size.
     PacketTooLarge = 0x95,
-    /// A quota or limit was passed.
+    /// A quota or limit was exceeded.
     QuotaExceeded = 0x97,
-    /// An operator ended the connection.
+    /// An operator closed the connection.
     AdministrativeAction = 0x98,
-    /// The server serves nobody for a while; the client is to use another.
+    /// The client should temporarily use another server.
     UseAnotherServer = 0x9C,
-    /// The server is gone for good; the client is to use another.
+    /// The client should permanently use another server.
     ServerMoved = 0x9D,
-    /// Shared subscriptions are not supported.
     SharedSubscriptionsNotSupported = 0x9E,
-    /// More connects in a second than allowed.
     ConnectionRateExceeded = 0x9F,
 }
 
 impl ReasonCode {
-    /// The byte on the wire.
+    /// Returns the wire encoding.
     #[must_use]
     pub fn byte(self) -> u8 {
         self as u8
     }
 
-    /// The CONNACK return code of MQTT 3 (3.1.1, 3.2.2.3) for this refusal; `None` where MQTT 3 has none and the
-    /// connection is closed without an answer.
+    /// Returns the equivalent CONNACK return code of MQTT 3 (3.1.1, 3.2.2.3). Returns `None` if there is none, in which
+    /// case the connection is closed without a response.
     #[must_use]
     pub fn v3_return_code(self) -> Option<u8> {
         match self {

@@ -1,51 +1,53 @@
-//! Why a CONNECT is refused after it was found valid, and the answer to its client.
+//! The reasons for rejecting a valid CONNECT, and the response that the client gets for each.
 
 use crate::ReasonCode;
 use std::{error, fmt};
 
-/// Why the broker does not let a connection in. Each may be tried again unless it says otherwise.
+/// Why the broker rejects a connection. The client may retry unless the variant says otherwise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConnectRefusal {
-    /// As many connections as allowed are there. Nothing happened, or a release follows.
+    /// The connection limit is reached. Either no claim was made, or the claim will be released.
     TooManyConnections,
-    /// More connects per second than allowed, or more with a will. Nothing happened.
+    /// The rate limit for connects, or for connects with a will, is exceeded. No claim was made.
     RateExceeded,
-    /// This client id connects too often. Nothing happened.
+    /// This client id connects too often. No claim was made.
     Flapping,
-    /// User name or password wrong; do not retry unchanged.
+    /// The user name or password is wrong. Retrying with the same credentials will fail.
     BadCredentials,
-    /// A token or certificate whose time is over; do not retry unchanged.
+    /// The token or certificate has expired. Retrying with the same credentials will fail.
     ExpiredCredentials,
-    /// Too many failed authentications from this address.
+    /// Too many authentication attempts from this address have failed.
     TooManyFailures,
-    /// The accounts cannot be read now.
+    /// User data is temporarily unavailable.
     AccountsUnavailable,
-    /// The account may not connect as this client id, or not publish its will; do not retry unchanged.
+    /// The user may not connect with this client id or may not publish the will. An identical retry will fail.
     NotAuthorized,
-    /// An operator has blocked the client, the account or the address.
+    /// An operator has blocked the client, the user or the address.
     Blocked,
-    /// Another account holds the client id; do not retry unchanged.
+    /// Another user holds the client id. An identical retry will fail.
     OtherAccount,
-    /// Too many connects wait, of this client id or in all. Nothing happened.
+    /// Too many connects are pending, for this client id or in total. No claim was made.
     Busy,
-    /// No quorum in time; whether the claim was applied is unknown, its release follows.
+    /// No quorum responded in time. The claim may have been applied, so it will be released.
     Unavailable,
-    /// Whether the client has a session cannot be known now.
+    /// The broker cannot currently determine whether the client has a session.
     SessionsUnavailable,
-    /// This node serves no clients now. Nothing happened.
+    /// This node is not serving clients. No claim was made.
     NotServing,
-    /// This node drains. Nothing happened.
+    /// This node is draining. No claim was made.
     ShuttingDown,
-    /// A newer connection of the same client id came first. Applied and over.
+    /// The claim was applied, but a newer connection has already taken over the client id.
     Displaced,
-    /// The node's lease ran out while the claim was under way: from then on nothing but the close. Release follows.
+    /// The node's lease expired while the claim was in flight, so the node may only close the socket. The claim will be
+    /// released.
     LeaseLost,
-    /// The will, with its properties, is larger than a claim may be; do not retry unchanged. Nothing happened.
+    /// The will and its properties exceed the size limit of a claim. No claim was made, and an identical retry will
+    /// fail.
     WillTooLarge,
 }
 
 impl ConnectRefusal {
-    /// The CONNACK code; `None`: the socket is closed without a word.
+    /// Returns the CONNACK reason code, or `None` if the socket is closed without a response.
     #[must_use]
     pub fn reason_code(self) -> Option<ReasonCode> {
         match self {
@@ -67,7 +69,7 @@ impl ConnectRefusal {
         }
     }
 
-    /// Why, in words for the client.
+    /// Returns the Reason String for the client.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -77,29 +79,29 @@ impl ConnectRefusal {
             ConnectRefusal::BadCredentials => "user name or password wrong",
             ConnectRefusal::ExpiredCredentials => "the credentials have expired",
             ConnectRefusal::TooManyFailures => "too many failed authentications from this address",
-            ConnectRefusal::AccountsUnavailable => "accounts are not available",
+            ConnectRefusal::AccountsUnavailable => "user data is temporarily unavailable",
             ConnectRefusal::NotAuthorized => "not authorized",
             ConnectRefusal::Blocked => "blocked by an operator",
-            ConnectRefusal::OtherAccount => "the client id is held by another account",
-            ConnectRefusal::Busy => "too many connects wait",
+            ConnectRefusal::OtherAccount => "the client id is held by another user",
+            ConnectRefusal::Busy => "too many connection attempts are pending",
             ConnectRefusal::Unavailable => "no quorum for the client's partition",
-            ConnectRefusal::SessionsUnavailable => "the client's session cannot be read now",
-            ConnectRefusal::NotServing => "this node serves no clients now",
+            ConnectRefusal::SessionsUnavailable => "the client's session is temporarily unavailable",
+            ConnectRefusal::NotServing => "this node is not serving clients",
             ConnectRefusal::ShuttingDown => "this node is shutting down",
             ConnectRefusal::Displaced => "displaced by a newer connection",
-            ConnectRefusal::LeaseLost => "the lease of this node ran out",
+            ConnectRefusal::LeaseLost => "this node's lease expired",
             ConnectRefusal::WillTooLarge => "the will is too large",
         }
     }
 
-    /// The stable name used in metrics.
+    /// Returns the stable name used in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             ConnectRefusal::TooManyConnections => "too_many_connections",
             ConnectRefusal::RateExceeded => "rate_exceeded",
             ConnectRefusal::Flapping => "flapping",
-            // They are bad for whoever counts.
+            // Metrics count expired credentials as bad credentials.
             ConnectRefusal::BadCredentials | ConnectRefusal::ExpiredCredentials => "bad_credentials",
             ConnectRefusal::TooManyFailures => "too_many_failures",
             ConnectRefusal::AccountsUnavailable => "accounts_unavailable",

@@ -1,4 +1,4 @@
-//! Small files replaced as a whole: after a crash there is the old content or the new one, never a mixture.
+//! Atomic replacement of small files: after a crash, a file has either its old or its new content.
 
 use std::{
     fs::{self, File},
@@ -6,10 +6,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Ending of a file that is being written. Such a file means nothing and is removed at open.
+/// Extension of a temporary file. Leftover temporary files are ignored and removed at startup.
 pub(crate) const UNFINISHED: &str = "unfinished";
 
-/// Writes `parts` one after another to a new file, syncs it, gives it its name, and syncs the directory.
+/// Writes `parts` to a temporary file, syncs it, renames it to `path`, and syncs the directory.
 pub(crate) fn replace(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     let unfinished = unfinished(path);
     let mut file = File::create(&unfinished)?;
@@ -25,12 +25,12 @@ pub(crate) fn replace(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     sync_directory(parent(path))
 }
 
-/// Makes the names in a directory durable.
+/// Syncs a directory so that its entries are durable.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Creates a directory with its ancestors and makes their names durable. Does nothing if it is there.
+/// Durably creates a directory and its ancestors, unless it already exists.
 pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -43,7 +43,6 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     sync_directory(parent(path))
 }
 
-/// The content of a file, or `None` where there is none.
 pub(crate) fn read_if_there(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
@@ -52,7 +51,6 @@ pub(crate) fn read_if_there(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Removes a file; it is well if there is none.
 pub(crate) fn remove_if_there(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -60,7 +58,7 @@ pub(crate) fn remove_if_there(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The name under which `path` is written before it gets its own.
+/// Returns the temporary path that is written first and then renamed to `path`.
 pub(crate) fn unfinished(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".");

@@ -1,9 +1,9 @@
-//! The file `clocks` of a data directory. Its content is opaque here, and a node can start without it.
+//! The `clocks` file of a data directory. This crate treats its content as opaque, and a node can start without it.
 
 use crate::{atomic_file, directory::DataDirectory, envelope::Place, header::DirectoryId};
 use std::{io, path::PathBuf};
 
-/// Where a node keeps the time of its groups across a restart.
+/// The file in which a node stores the cluster time of its Raft groups across restarts.
 #[derive(Clone, Debug)]
 pub struct ClockFile {
     path: PathBuf,
@@ -15,19 +15,17 @@ impl ClockFile {
         ClockFile { path: directory.path().join("clocks"), directory: directory.id() }
     }
 
-    /// What was last written; `None` if there is no file. Blocks on the disk.
+    /// Returns the file's content, or `None` if the file does not exist. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When the file is unreadable, damaged, or from another directory.
+    /// Fails if the file is unreadable, is damaged, or belongs to another data directory.
     pub fn read(&self) -> io::Result<Option<Vec<u8>>> {
         let Some(sealed) = atomic_file::read_if_there(&self.path)? else { return Ok(None) };
         self.place().open(&sealed).map(|content| Some(content.to_vec())).map_err(io::Error::other)
     }
 
-    /// Replaces the content, durably. Blocks on the disk.
-    ///
-    /// # Errors
-    /// When the file system refuses; the file then has the old or the new content.
+    /// Replaces the content durably. After an error, the file has either the old or the new content. Blocks on disk
+    /// I/O.
     pub fn write(&self, content: &[u8]) -> io::Result<()> {
         atomic_file::replace(&self.path, &[&self.place().seal(content)])
     }

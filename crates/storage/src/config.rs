@@ -1,22 +1,21 @@
-//! How a store runs, and the bounds it keeps.
+//! Tuning parameters and size limits of the store.
 
 use std::time::Duration;
 
-/// How a [`Store`](crate::Store) runs.
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
-    /// Memory that sled may use for its pages, in bytes.
+    /// Size of sled's page cache.
     pub cache_capacity_bytes: u64,
-    /// Memory for the newest entries of each group, in bytes. Followers that lag further are served from disk. Entries
-    /// that are not durable yet are always in memory, on top of this if need be; they are bounded by the queue.
+    /// Size of each group's in-memory cache of its newest log entries. Followers that lag further are served from disk.
+    /// Entries that are not yet durable stay in memory even above this limit; the write queue bounds them.
     pub group_cache_bytes: usize,
-    /// How long the witness may stay unsynced after it was written. Zero: it is synced before anything is
-    /// acknowledged, at the price of a second `fdatasync` for each group commit (`docs/decisions/0006-sled-with-a-sync-of-our-own.md`).
+    /// Maximum delay between writing the witness and syncing it. Zero syncs it before any write is acknowledged, which
+    /// costs a second `fdatasync` per group commit (`docs/decisions/0006-sled-with-a-sync-of-our-own.md`).
     pub witness_sync: Duration,
-    /// Bytes at which a segment of the journal is full. It passes this by its last write.
+    /// Size at which the journal starts a new segment. A segment can exceed this size by one write.
     pub segment_bytes: u64,
-    /// The journal copies live records to make room only when it is larger than this, and twice as large as they are.
-    /// Several segments.
+    /// Compaction copies live records only when the journal is larger than this and more than twice the size of its
+    /// live records. Should be several times the segment size.
     pub journal_slack_bytes: u64,
 }
 

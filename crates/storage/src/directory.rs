@@ -1,7 +1,7 @@
-//! The data directory of a node: locked by one process, and marked with whose it is.
+//! A node's data directory. One process locks it, and its header records the cluster and node that own it.
 //!
-//! Layout: `lock`, `header`, `starts`, `clocks`, `witness`, `db/` (sled), `snapshots/`; with inbox groups, `journal/` and
-//! `journal-witness`; on a new member, `joining`.
+//! It contains `lock`, `header`, `starts`, `clocks`, `witness`, `db/` (sled) and `snapshots/`. Inbox groups add
+//! `journal/` and `journal-witness`. A new member also has `joining`.
 
 use crate::{
     atomic_file,
@@ -19,7 +19,7 @@ use std::{
     sync::Arc,
 };
 
-/// A locked data directory. The lock lasts as long as the value, its clones, and the stores opened in it.
+/// A locked data directory. The lock is held until this value, its clones and all stores opened in it are dropped.
 #[derive(Clone, Debug)]
 pub struct DataDirectory {
     inner: Arc<Inner>,
@@ -29,16 +29,16 @@ pub struct DataDirectory {
 struct Inner {
     path: PathBuf,
     header: Mutex<Header>,
-    /// The kernel drops the lock with the last descriptor, however the process ends.
+    /// The kernel releases the lock when the last descriptor is closed, even if the process crashes.
     lock: File,
 }
 
 impl DataDirectory {
-    /// Opens a directory, creating it if there is none, and locks it. Blocks on the disk.
+    /// Opens and locks a data directory, creating it if necessary. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When another process holds it, when its header is damaged, missing or of a newer format, or when the file system
-    /// refuses.
+    /// Fails if another process holds the lock, if the header is damaged, missing or in a newer format, or on an I/O
+    /// error.
     pub fn open(path: impl AsRef<Path>) -> Result<DataDirectory, DirectoryError> {
         let path = path.as_ref();
         let io = |source: io::Error| DirectoryError::Io { path: path.to_owned(), source };
@@ -54,33 +54,28 @@ impl DataDirectory {
             None => create_header(path)?,
         };
         atomic_file::remove_if_there(&atomic_file::unfinished(&path.join("header"))).map_err(io)?;
-        // A relative path depends on where the program was started, and another directory is another node.
+        // Log the absolute path: a relative one depends on the working directory, and a different data directory means
+        // a different node.
         let shown = path.canonicalize().unwrap_or_else(|_| path.to_owned());
         match &header.identity {
             Some(identity) => {
-                tracing::info!(path = %shown.display(), node = %identity.node, "the data directory of a member")
+                tracing::info!(path = %shown.display(), node = %identity.node, "opened the data directory of an existing cluster member")
             }
             None => {
-                tracing::info!(path = %shown.display(), "an empty data directory: this node forms a cluster, or joins one")
+                tracing::info!(path = %shown.display(), "the data directory is empty; this node will bootstrap or join a cluster")
             }
         }
         Ok(DataDirectory { inner: Arc::new(Inner { path: path.to_owned(), header: Mutex::new(header), lock }) })
     }
 
-    /// [`DataDirectory::open`], then [`DataDirectory::check_cluster`].
-    ///
-    /// # Errors
-    /// As those two.
+    /// Opens a data directory and checks that it does not belong to another cluster.
     pub fn open_for(path: impl AsRef<Path>, cluster: ClusterId) -> Result<DataDirectory, DirectoryError> {
         let directory = DataDirectory::open(path)?;
         directory.check_cluster(cluster)?;
         Ok(directory)
     }
 
-    /// Passes if the directory belongs to this cluster, or to none yet.
-    ///
-    /// # Errors
-    /// [`DirectoryError::OtherCluster`].
+    /// Returns an error if the directory belongs to a different cluster.
     pub fn check_cluster(&self, cluster: ClusterId) -> Result<(), DirectoryError> {
         match self.inner.header.lock().identity.as_ref() {
             Some(identity) if identity.cluster != cluster => Err(DirectoryError::OtherCluster {
@@ -92,11 +87,12 @@ impl DataDirectory {
         }
     }
 
-    /// Writes down whose the directory is, durably. May be repeated with another `founding`, never with another
-    /// cluster or node. Blocks on the disk.
+    /// Durably records the cluster and node that own the directory. A later call may change the bootstrap data, but not
+    /// the cluster or the node. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When it belongs to another cluster or node, or the header cannot be written; then the old one holds.
+    /// Fails if the directory belongs to another cluster or node, or if the header cannot be written. The old header
+    /// then remains valid.
     pub fn adopt(&self, cluster: ClusterId, node: NodeId, founding: Vec<u8>) -> Result<(), DirectoryError> {
         self.check_cluster(cluster)?;
         let mut header = self.inner.header.lock();
@@ -111,33 +107,28 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Whose the directory is; `None` before it was adopted.
+    /// Returns the cluster and node that own the directory, or `None` if they have not been recorded yet.
     #[must_use]
     pub fn identity(&self) -> Option<Identity> {
         self.inner.header.lock().identity.clone()
     }
 
-    /// The number drawn when the directory was created.
+    /// Returns the random id that was generated when the directory was created.
     #[must_use]
     pub fn id(&self) -> DirectoryId {
         self.inner.header.lock().id
     }
 
-    /// Counts this start of the program, durably, and returns how many there were with it. Call it once in each process that
-    /// serves; a copy that is put back has fewer than the others know of. Blocks on the disk.
-    ///
-    /// # Errors
-    /// When the count cannot be read or written.
+    /// Durably increments the start counter and returns its new value. Call it once in each server process. A restored
+    /// old copy of the directory is detectable because its counter is lower than the one the cluster knows. Blocks on
+    /// disk I/O.
     pub fn count_start(&self) -> Result<u64, DirectoryError> {
         let (count, path) = (self.next_start()?, self.inner.path.join("starts"));
         let written = atomic_file::replace(&path, &[format!("{count}\n").as_bytes()]);
         written.map(|()| count).map_err(|source| DirectoryError::Io { path, source })
     }
 
-    /// What [`Self::count_start`] will return. Blocks on the disk.
-    ///
-    /// # Errors
-    /// When the count cannot be read.
+    /// Returns the value that [`Self::count_start`] will return next. Blocks on disk I/O.
     pub fn next_start(&self) -> Result<u64, DirectoryError> {
         let path = self.inner.path.join("starts");
         let io = |source: io::Error| DirectoryError::Io { path: path.clone(), source };
@@ -145,19 +136,18 @@ impl DataDirectory {
             None => 0,
             Some(bytes) => {
                 let count = std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse::<u64>().ok());
-                let damaged =
-                    || DirectoryError::Damaged { path: path.clone(), reason: "it holds no number".to_owned() };
+                let damaged = || DirectoryError::Damaged {
+                    path: path.clone(),
+                    reason: "the start counter is not a number".to_owned(),
+                };
                 count.ok_or_else(damaged)?
             }
         };
         Ok(before.saturating_add(1))
     }
 
-    /// Distinguishes this directory on this machine, since it was switched on, from every other place: from copies, and from
-    /// the same disk on another machine. Who holds the lock in a place knows that nobody else does.
-    ///
-    /// # Errors
-    /// When the file system cannot be queried.
+    /// Returns an id for this directory on this machine since its last boot. A copy of the directory, or the same disk
+    /// in another machine, has a different id. Only one process at a time can hold the directory lock under a given id.
     pub fn place(&self) -> Result<String, DirectoryError> {
         let lock = self.inner.lock.metadata();
         let lock = lock.map_err(|source| DirectoryError::Io { path: self.inner.path.join("lock"), source })?;
@@ -165,7 +155,6 @@ impl DataDirectory {
         Ok(format!("{} {} {}", boot.trim(), lock.dev(), lock.ino()))
     }
 
-    /// Where it is.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.inner.path
@@ -183,11 +172,12 @@ fn lock(path: &Path) -> Result<File, DirectoryError> {
     }
 }
 
-/// A directory without a header is a new one, unless it already holds what only comes after a header.
+/// Creates the header of a new directory. Fails if the directory already contains data, because then its header was
+/// lost.
 fn create_header(path: &Path) -> Result<Header, DirectoryError> {
     for name in ["witness", "db", "snapshots", "journal"] {
         if path.join(name).exists() {
-            let reason = format!("there is none, though there is `{name}`");
+            let reason = format!("the header file is missing, but `{name}` exists");
             return Err(DirectoryError::Damaged { path: path.to_owned(), reason });
         }
     }

@@ -1,31 +1,32 @@
-//! The frame around everything stored: a format version, a checksum over place and content, the content.
+//! The envelope around every stored value: a format version, a checksum over the value's location and content, and the
+//! content. Sealing a value wraps it in this envelope.
 //!
-//! The frame itself is the same for all versions, so that damage is distinguished from a newer format: the checksum covers the
-//! version, and is compared first.
+//! All format versions use the same envelope. The checksum covers the version and is verified first, so corruption is
+//! not mistaken for a newer format.
 
-/// The format version this program writes. Older ones are read for ever.
+/// The format version that this release writes. All older versions must remain readable.
 pub(crate) const FORMAT_VERSION: u8 = 1;
 
-/// Bytes of the frame before the content: version, then CRC32 (little-endian).
+/// Size of the envelope's header: the version, then a little-endian CRC32.
 pub(crate) const FRAME_BYTES: usize = 5;
 
-/// Why sealed bytes cannot be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum EnvelopeError {
-    #[error("cut short")]
+    #[error("the data is truncated")]
     Short,
-    #[error("its checksum does not match its content")]
+    #[error("checksum mismatch")]
     Checksum,
     #[error("format version {0} is newer than this program knows ({FORMAT_VERSION})")]
     Newer(u8),
 }
 
-/// Where sealed bytes belong: bytes that turn up elsewhere do not match their checksum.
+/// The location of a stored value. It is part of the checksum, so a value that appears at another location fails
+/// verification.
 #[derive(Clone, Copy)]
 pub(crate) struct Place<'a> {
     /// The kind of record or file.
     pub(crate) domain: &'static str,
-    /// The place within the domain, in an unambiguous form.
+    /// An unambiguous encoding of the location within the domain.
     pub(crate) at: &'a [u8],
 }
 
@@ -39,12 +40,12 @@ impl Place<'_> {
         crc.finalize()
     }
 
-    /// Frames `content`.
+    /// Wraps `content` in an envelope.
     pub(crate) fn seal(self, content: &[u8]) -> Vec<u8> {
         self.seal_as(FORMAT_VERSION, content)
     }
 
-    /// Frames the content that `parts` make together, at the end of `buffer`.
+    /// Appends an envelope that contains the concatenation of `parts` to `buffer`.
     pub(crate) fn seal_onto(self, buffer: &mut Vec<u8>, parts: &[&[u8]]) {
         let start = buffer.len();
         buffer.extend_from_slice(&[FORMAT_VERSION, 0, 0, 0, 0]);
@@ -53,7 +54,6 @@ impl Place<'_> {
         frame[1..].copy_from_slice(&self.checksum(FORMAT_VERSION, content).to_le_bytes());
     }
 
-    /// Frames `content` as another version would.
     pub(crate) fn seal_as(self, version: u8, content: &[u8]) -> Vec<u8> {
         let mut sealed = Vec::with_capacity(FRAME_BYTES + content.len());
         sealed.push(version);
@@ -62,7 +62,7 @@ impl Place<'_> {
         sealed
     }
 
-    /// The content, if it is whole and of a known version.
+    /// Verifies the envelope's checksum and version, and returns its content.
     pub(crate) fn open(self, sealed: &[u8]) -> Result<&[u8], EnvelopeError> {
         let Some((&[version, a, b, c, d], content)) = sealed.split_first_chunk::<FRAME_BYTES>() else {
             return Err(EnvelopeError::Short);

@@ -1,83 +1,46 @@
-//! What can go wrong, one type per operation. Each message is a sentence for the operator and says what to do where
-//! there is something to do.
+//! The store's error types. Their messages are written for operators and include a remedy where one exists.
 
 use crate::{free_space, header::ClusterId};
 use rollcall_types::{GroupId, NodeId};
 use std::{io, path::PathBuf};
 
-/// What to do about damaged data. An older copy of the directory has forgotten votes and acknowledgements.
-const RECOVERY: &str = "empty the data directory and let the node rejoin; if a majority of the nodes has lost its data, \
-    use `rollcall restore` on a new cluster; never put back an older copy of the directory";
+/// Advice for recovering from corruption. Restoring an older copy of the directory is unsafe because it lacks later
+/// votes and acknowledged writes.
+const RECOVERY: &str = "empty the data directory and let the node rejoin; if a majority of the nodes have lost their data, use \
+ `rollcall restore` on a new cluster; never restore an older copy of the directory";
 
-/// Why a data directory cannot be used.
+/// An error in opening or updating a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// The file system refused.
     #[error("cannot use the data directory {path}: {source}", path = path.display())]
-    Io {
-        /// The directory or the file in it.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// Another process holds it.
-    #[error("the data directory {path} is in use by another process; stop that one, or give this node its own", path = path.display())]
-    Locked {
-        /// The directory.
-        path: PathBuf,
-    },
-    /// It belongs elsewhere.
-    #[error("the data directory {path} belongs to cluster {found}, not to {expected}; give this node the directory of its cluster, or an empty one", path = path.display())]
-    OtherCluster {
-        /// The directory.
-        path: PathBuf,
-        /// The cluster this node is to serve.
-        expected: ClusterId,
-        /// The cluster the directory was adopted for.
-        found: ClusterId,
-    },
-    /// It was adopted for another node of the cluster.
+    Io { path: PathBuf, source: io::Error },
+    #[error("the data directory {path} is in use by another process; stop that process, or give this node its own \
+     data directory", path = path.display())]
+    Locked { path: PathBuf },
+    #[error("the data directory {path} belongs to cluster {found}, not to {expected}; use a data directory of the \
+     expected cluster, or an empty one", path = path.display())]
+    OtherCluster { path: PathBuf, expected: ClusterId, found: ClusterId },
     #[error("the data directory {path} belongs to node {found}, not to node {expected}; give this node its own directory, or an empty one", path = path.display())]
-    OtherNode {
-        /// The directory.
-        path: PathBuf,
-        /// The node that wants it.
-        expected: NodeId,
-        /// The node it was adopted for.
-        found: NodeId,
-    },
-    /// Written by a newer release.
-    #[error("the data directory {path} has format {found}, newer than format {known} of this program; start the release that wrote it, or a later one", path = path.display())]
-    Newer {
-        /// The directory.
-        path: PathBuf,
-        /// Its format.
-        found: u8,
-        /// The newest format this program knows.
-        known: u8,
-    },
-    /// The header is not what was written.
+    OtherNode { path: PathBuf, expected: NodeId, found: NodeId },
+    #[error("the data directory {path} has format {found}, newer than format {known} that this release supports; run \
+     the release that wrote it, or a later one", path = path.display())]
+    Newer { path: PathBuf, found: u8, known: u8 },
+    /// The header or the start counter is corrupt or missing.
     #[error("the header of the data directory {path} is damaged: {reason}; {RECOVERY}", path = path.display())]
-    Damaged {
-        /// The directory.
-        path: PathBuf,
-        /// How it was noticed.
-        reason: String,
-    },
+    Damaged { path: PathBuf, reason: String },
 }
 
-/// A log, vote or mark on disk is not what was acknowledged. The replica must not serve from it.
+/// A stored log, vote or log metadata record differs from what was acknowledged. The replica must not serve from this
+/// log.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "the log of {group} is damaged{}: {reason}; this node must not serve from it: {RECOVERY}",
     index.map_or_else(String::new, |index| format!(" at index {index}"))
 )]
 pub struct CorruptLog {
-    /// The group.
     pub group: GroupId,
-    /// The entry, where the damage has one place.
+    /// The index of the damaged entry, if the damage is limited to one.
     pub index: Option<u64>,
-    /// How it was noticed.
     pub reason: String,
 }
 
@@ -87,95 +50,45 @@ impl From<CorruptLog> for io::Error {
     }
 }
 
-/// Why a store, or a group of it, cannot be opened.
+/// An error in opening the store or one of its groups.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The file system refused.
     #[error("cannot open the store in {path}: {source}", path = path.display())]
-    Io {
-        /// The directory or file.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The database did not open.
+    Io { path: PathBuf, source: io::Error },
     #[error("the database in {path} cannot be opened: {reason}; if the disk is full, free 32 MiB or more; if the files are damaged, {RECOVERY}", path = path.display())]
-    Database {
-        /// The database's directory.
-        path: PathBuf,
-        /// What it said.
-        reason: String,
-    },
-    /// Another process has the database open, although the directory's lock was free.
-    #[error("the database in {path} is in use by another process; stop that one, or give this node its own data directory", path = path.display())]
-    InUse {
-        /// The database's directory.
-        path: PathBuf,
-    },
-    /// The record of what was acknowledged is damaged or missing, so nothing can be trusted.
-    #[error("the record of acknowledged writes {path} cannot be used: {reason}; {RECOVERY}", path = path.display())]
-    Witness {
-        /// The file.
-        path: PathBuf,
-        /// How it was noticed.
-        reason: String,
-    },
+    Database { path: PathBuf, reason: String },
+    /// Another process has the database open, although the data directory was not locked.
+    #[error("the database in {path} is in use by another process; stop that process, or give this node its own data \
+     directory", path = path.display())]
+    InUse { path: PathBuf },
+    /// The witness is damaged or missing, so the logs cannot be verified.
+    #[error("the witness file {path}, which records acknowledged writes, cannot be used: {reason}; {RECOVERY}", path = path.display())]
+    Witness { path: PathBuf, reason: String },
     /// A segment of the journal is damaged or missing.
     #[error("the journal file {path} cannot be used: {reason}; {RECOVERY}", path = path.display())]
-    Journal {
-        /// The file.
-        path: PathBuf,
-        /// How it was noticed.
-        reason: String,
-    },
-    /// A group's log is damaged.
+    Journal { path: PathBuf, reason: String },
     #[error(transparent)]
     Corrupt(#[from] CorruptLog),
-    /// A group's snapshot is damaged or missing.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// More groups than the witness has room for.
-    #[error("this node holds {limit} groups already, the most a store takes")]
-    TooManyGroups {
-        /// The bound.
-        limit: usize,
-    },
-    /// The store failed or was closed before.
+    /// The witness cannot record any more groups.
+    #[error("cannot add a Raft group: this node already stores the maximum of {limit} groups")]
+    TooManyGroups { limit: usize },
+    /// The store has failed or is closed.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// Why a snapshot cannot be saved or loaded.
+/// An error in saving or loading a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The file system refused.
     #[error("cannot use the snapshot of {group} in {path}: {source}", path = path.display())]
-    Io {
-        /// The group.
-        group: GroupId,
-        /// The file or directory.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The file is not what was written.
+    Io { group: GroupId, path: PathBuf, source: io::Error },
     #[error("the snapshot {path} of {group} is damaged: {reason}; this node must not serve from it: {RECOVERY}", path = path.display())]
-    Damaged {
-        /// The group.
-        group: GroupId,
-        /// The file.
-        path: PathBuf,
-        /// How it was noticed.
-        reason: String,
-    },
-    /// The log begins after the newest snapshot ends.
-    #[error("the log of {group} begins after index {purged}, and no snapshot reaches that far; {RECOVERY}")]
-    Missing {
-        /// The group.
-        group: GroupId,
-        /// Index of the last entry removed from the log.
-        purged: u64,
-    },
+    Damaged { group: GroupId, path: PathBuf, reason: String },
+    /// There is a gap between the newest snapshot and the first log entry.
+    #[error("the log of {group} is purged up to index {purged}, but no snapshot covers that index; {RECOVERY}")]
+    Missing { group: GroupId, purged: u64 },
 }
 
 impl From<SnapshotError> for io::Error {
@@ -188,7 +101,7 @@ impl From<SnapshotError> for io::Error {
     }
 }
 
-/// An error of the disk, with what was being done.
+/// Wraps a disk error with the name of the failed operation. Preserves the error kind only if it means "out of space".
 pub(crate) fn disk(doing: &str, error: &(dyn std::error::Error + 'static)) -> io::Error {
     let cause = match error.downcast_ref() {
         Some(sled::Error::Io(cause)) => Some(cause),

@@ -1,4 +1,4 @@
-//! Whether a disk that was full has enough free space for a restart.
+//! Checks whether a disk that was full has enough free space for a restart.
 
 use rustix::fs::{FallocateFlags, StatVfs};
 use std::{
@@ -7,24 +7,24 @@ use std::{
     path::Path,
 };
 
-/// With less free space a store would fail again at once.
+/// With less free space than this, a restarted store would fail again immediately.
 const START_BYTES: u64 = 32 << 20;
 
-/// Whether the error means that the disk is full or a quota is exceeded.
+/// Returns true if the error means that the disk is full or a quota is exceeded.
 pub(crate) fn is_exhausted(kind: io::ErrorKind) -> bool {
     matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Whether this process can write [`START_BYTES`] in the directory. Blocks on the disk.
+/// Returns true if this process can write [`START_BYTES`] in the directory. Blocks on disk I/O.
 pub(crate) fn suffices(directory: &Path) -> bool {
-    // Some file systems count no inodes.
+    // Some file systems report zero inodes because they have no inode limit.
     let is_free = |disk: StatVfs| {
         disk.f_bavail.saturating_mul(disk.f_frsize) >= START_BYTES && (disk.f_favail > 0 || disk.f_files == 0)
     };
     rustix::fs::statvfs(directory).is_ok_and(is_free) && allocate(directory).is_ok()
 }
 
-/// `statvfs` does not show the quota of a user or a group. Only an allocation does.
+/// Allocates a temporary file to detect user and group quotas, which `statvfs` does not report.
 fn allocate(directory: &Path) -> io::Result<()> {
     let path = directory.join("free-space-probe");
     let mut file = File::create(&path)?;

@@ -1,4 +1,5 @@
-//! The header of a data directory: whose it is. Only its encoding; the file is `directory`'s.
+//! The encoding of a data directory's header, which records the cluster and node that own it. `directory.rs` does the
+//! file I/O.
 
 use crate::envelope::{EnvelopeError, Place};
 use rollcall_types::NodeId;
@@ -7,7 +8,7 @@ use std::fmt;
 
 const PLACE: Place<'static> = Place { domain: "rollcall header", at: &[] };
 
-/// A cluster, by the number its founders gave it; written as 32 hexadecimal digits.
+/// A cluster's id, chosen at bootstrap and displayed as 32 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
@@ -17,7 +18,8 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// A data directory, by the random number drawn when it was created. A copy has the same; an emptied one a new one.
+/// The random id that a data directory gets when it is created. A copy has the same id; an emptied directory gets a new
+/// one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct DirectoryId(pub [u8; 16]);
 
@@ -27,25 +29,21 @@ impl fmt::Display for DirectoryId {
     }
 }
 
-/// Whose a directory is, once it was adopted.
+/// The cluster and node that own a data directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Identity {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The node's number in it.
     pub node: NodeId,
-    /// Whatever the node stores with it about the founding; opaque here.
+    /// Data about the cluster's bootstrap. This crate treats it as opaque.
     pub founding: Vec<u8>,
 }
 
-/// What the header file holds.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) id: DirectoryId,
     pub(crate) identity: Option<Identity>,
 }
 
-/// Why bytes are no header.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum HeaderError {
     Newer(u8),

@@ -1,5 +1,5 @@
-//! Whether the store may still be trusted. Once it failed it stays failed: after an error of the disk nobody knows what
-//! it holds, and a second attempt at a failed sync may report success without having written anything.
+//! Tracks whether the store has failed. A failure is permanent: after a disk error the disk's content is unknown, and
+//! retrying a failed sync may report success without writing anything.
 
 use crate::{free_space, metrics::Metrics};
 use std::{
@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// The first failure, if there was one.
+/// Records the store's first failure.
 pub(crate) struct Health {
     failure: OnceLock<(String, io::ErrorKind)>,
     metrics: Arc<Metrics>,
@@ -18,7 +18,7 @@ impl Health {
         Health { failure: OnceLock::new(), metrics }
     }
 
-    /// Marks the store as failed. Only the first reason counts.
+    /// Marks the store as failed. Only the first error is recorded.
     pub(crate) fn fail(&self, error: &io::Error) {
         if self.failure.set((error.to_string(), error.kind())).is_ok() {
             self.metrics.failures.increment(1);
@@ -34,11 +34,11 @@ impl Health {
         self.failure.get().is_some_and(|(_, kind)| free_space::is_exhausted(*kind))
     }
 
-    /// The error every call gets once the store failed.
+    /// Returns an error if the store has failed.
     pub(crate) fn check(&self) -> io::Result<()> {
         match self.reason() {
             None => Ok(()),
-            Some(reason) => Err(io::Error::other(format!("the store failed before: {reason}"))),
+            Some(reason) => Err(io::Error::other(format!("the store failed earlier: {reason}"))),
         }
     }
 }

@@ -1,23 +1,17 @@
-//! The file `joining`, which marks the data directory of a member that has joined and does not have its replicas yet.
-//! It is empty; only its presence counts.
+//! The empty marker file `joining`. It exists while a new member has joined the cluster but has not yet received its
+//! replicas.
 
 use crate::{atomic_file, directory::DataDirectory, error::DirectoryError};
 use std::path::PathBuf;
 
 impl DataDirectory {
-    /// Whether the directory is marked as joining. Blocks on the disk.
-    ///
-    /// # Errors
-    /// When the file system cannot be queried.
+    /// Returns true if the `joining` marker file exists. Blocks on disk I/O.
     pub fn is_joining(&self) -> Result<bool, DirectoryError> {
         let path = self.joining_path();
         path.try_exists().map_err(|source| DirectoryError::Io { path, source })
     }
 
-    /// Sets or removes the mark, durably. Blocks on the disk.
-    ///
-    /// # Errors
-    /// When the file cannot be written or removed.
+    /// Durably creates or removes the `joining` marker file. Blocks on disk I/O.
     pub fn set_joining(&self, joining: bool) -> Result<(), DirectoryError> {
         let path = self.joining_path();
         let changed = match joining {

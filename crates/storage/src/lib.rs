@@ -1,19 +1,19 @@
-//! What a node keeps on its disk: the Raft logs, votes and committed positions of all its groups, their snapshots, and
-//! the header of the data directory.
+//! A node's durable storage: the Raft logs, votes, commit indexes and snapshots of all its groups, and the header of
+//! the data directory.
 //!
-//! What belongs here: sled, the files beside it, and openraft's storage traits. What does not: what an entry means (its
-//! payload is opaque bytes), when to take a snapshot, and networking. sled's types never leave this crate.
+//! The crate implements openraft's storage traits. Entry payloads are opaque bytes, and sled's types never appear in
+//! the public API.
 //!
-//! # What holds
-//! - Nothing is acknowledged before it is durable: one flush of sled and one `fdatasync` of its file serve all groups
-//!   and all waiting writes (`writer`). sled's own flush is no fsync on Linux.
-//! - A damaged or lost byte ends in the right data or in a refusal that names the group and, where there is one, the
-//!   index. Every record carries a format version and a checksum over its place and content (`record`), each entry
-//!   names the term of the one before it (`recovery` walks the chain), and a small file beside the database remembers
-//!   how far each group was acknowledged (`witness`), since sled drops a torn tail without a word.
-//! - The logs of inbox groups are not in sled but in the `journal`, which has a writer and a witness of its own.
-//! - After one failed write, flush or sync the store is failed for good ([`Store::health`]) and acknowledges nothing.
-//!   The next process reads the disk, not the `page_cache`.
+//! # Guarantees
+//! - No write is acknowledged before it is durable. One sled flush and one `fdatasync` of sled's file cover the pending
+//!   writes of all groups (`writer`). sled's own flush does not fsync on Linux.
+//! - After corruption or data loss, the store either returns correct data or an error that names the group and, if
+//!   known, the log index. Every record has a format version and a checksum over its location and content (`record`).
+//!   Each entry stores the previous entry's term, which `recovery` verifies. Because sled silently drops a torn tail, a
+//!   separate file records each group's last acknowledged write (`witness`).
+//! - The logs of inbox groups are stored in the `journal` instead of sled. The journal has its own writer and witness.
+//! - After a failed write, flush or sync, the store fails permanently ([`Store::health`]) and acknowledges nothing
+//!   more. The next process reads from the disk, not from the page cache (`page_cache`).
 //!
 //! Start reading at [`Store`], then [`LogStore`], then `writer`.
 

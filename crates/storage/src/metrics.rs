@@ -1,23 +1,22 @@
-//! The metrics of the store.
+//! The store's metrics.
 //!
-//! Handles are fetched when a store is opened: a recorder must be installed before.
+//! The metrics recorder must be installed before a store is opened, because the handles are created at that time.
 
 use metrics::{Counter, Histogram};
 
-/// Seconds from the first byte written until a group commit is durable.
+/// Seconds from the start of a group commit until it is durable.
 pub const SYNC_SECONDS: &str = "rollcall_storage_sync_seconds";
-/// Log entries in one group commit.
+/// Log entries per group commit.
 pub const COMMIT_ENTRIES: &str = "rollcall_storage_commit_entries";
-/// Bytes of records in one group commit.
+/// Record bytes per group commit.
 pub const COMMIT_BYTES: &str = "rollcall_storage_commit_bytes";
-/// Group commits.
+/// The number of group commits.
 pub const COMMITS_TOTAL: &str = "rollcall_storage_commits_total";
-/// Values of removed entries deleted from the database.
+/// The number of sled values deleted for purged entries.
 pub const PURGED_TOTAL: &str = "rollcall_storage_purged_values_total";
-/// Failures after which the store stopped.
+/// The number of failures that stopped the store.
 pub const FAILURES_TOTAL: &str = "rollcall_storage_failures_total";
 
-/// Handles of all metrics.
 pub(crate) struct Metrics {
     pub(crate) sync_seconds: Histogram,
     pub(crate) commit_entries: Histogram,

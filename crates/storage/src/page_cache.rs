@@ -1,8 +1,8 @@
-//! Makes the next read of a file come from the disk.
+//! Evicts files from the OS page cache so that the next read comes from the disk.
 //!
-//! When a sync fails, Linux marks the unwritten pages clean and keeps them. The next process would read them as if they
-//! were durable, and write behind a hole. A failure cannot be recorded on the disk that failed, so every start drops the
-//! pages of the files that are written in place. Files that are renamed into place had a successful sync, and need none of this.
+//! When a sync fails, Linux marks the unwritten pages as clean and keeps them. The next process would treat them as
+//! durable and append after a gap. The failure cannot be recorded on the failed disk, so every startup evicts the files
+//! that are written in place. Files that are replaced by a rename were synced successfully and need no eviction.
 
 use std::{
     fs::{self, File},
@@ -10,16 +10,16 @@ use std::{
     path::Path,
 };
 
-/// Writes the file's dirty pages, then drops all of its pages. Blocks on the disk.
+/// Syncs the file, then evicts all of its pages. Blocks on disk I/O.
 pub(crate) fn evict(file: &File) -> io::Result<()> {
-    // The first sync may report a failure of the previous process that nobody has seen yet.
+    // The first sync may return an unreported error from the previous process.
     file.sync_data().or_else(|_| file.sync_data())?;
     #[cfg(target_os = "linux")]
     rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?;
     Ok(())
 }
 
-/// [`evict`] for a file, or for each file directly in a directory. A missing path is no error.
+/// Calls [`evict`] on a file, or on each file directly inside a directory. Ignores a missing path.
 pub(crate) fn evict_path(path: &Path) -> io::Result<()> {
     if !path.is_dir() {
         return evict_if_there(path);

@@ -1,7 +1,7 @@
-//! openraft's type parameters for Rollcall, and the names of the types that follow from them.
+//! Rollcall's openraft type configuration and the type aliases derived from it.
 //!
-//! Commands and outcomes are opaque bytes here: what they mean, and their versions, is the business of whoever proposes
-//! and applies them. Addresses live in the cluster state, so a Raft node carries none.
+//! Commands and results are opaque bytes here; the state machines define their meaning and versions. Node addresses are
+//! stored in the cluster state, so a Raft node has none.
 
 use crate::runtime::Runtime;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 
 openraft::declare_raft_types!(
-    /// Rollcall's Raft types: node ids are numbers, a term has one leader, payloads are opaque.
+    /// Rollcall's Raft types: numeric node ids, one leader per term, and opaque payloads.
     pub TypeConfig:
         D = LogPayload,
         R = Vec<u8>,
@@ -28,22 +28,22 @@ pub type LogId = alias::LogIdOf<TypeConfig>;
 pub type Vote = alias::VoteOf<TypeConfig>;
 /// A leader or candidate of a term.
 pub type LeaderId = alias::LeaderIdOf<TypeConfig>;
-/// The term of an elected leader, as log ids carry it.
+/// The term of an elected leader, as stored in log ids.
 pub type CommittedLeaderId = alias::CommittedLeaderIdOf<TypeConfig>;
-/// A log entry.
 pub type Entry = alias::EntryOf<TypeConfig>;
-/// What a log entry carries: nothing, a command, or a membership.
+/// The payload of a log entry: blank, a command, or a membership change.
 pub type EntryPayload = alias::PayloadOf<TypeConfig>;
 /// The voters and learners of a group.
 pub type Membership = openraft::Membership<u64, EmptyNode>;
-/// A membership with the position of the entry that set it.
+/// A membership with the id of the log entry that set it.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
-/// What a snapshot covers.
+/// A snapshot's last log id and membership.
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 /// A snapshot with its content.
 pub type Snapshot = alias::SnapshotOf<TypeConfig, Vec<u8>>;
 
-/// An encoded command. Cheap to clone. Shows only its length, since commands hold what clients sent.
+/// An encoded command that is cheap to clone. `Debug` and `Display` print only its length, because commands contain
+/// client data.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct LogPayload(pub Bytes);
 

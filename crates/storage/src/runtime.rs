@@ -1,15 +1,14 @@
-//! The runtime of openraft's own tasks: tokio, with ticks that fire together (`timer.rs`). In a simulation a seed decides
-//! when elections are held.
+//! The async runtime for openraft's tasks: tokio with coalesced ticks (`timer.rs`). In a simulation, the random
+//! election timeouts come from the simulation's seed.
 
 use crate::timer::sleep_coarsely;
 use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioRuntime};
 use openraft_rand::{SeedableRng as _, rngs::SmallRng};
 use std::{future::Future, time::Duration};
 
-/// A shorter sleep is no tick: openraft waits a microsecond between two completed writes.
+/// Shorter sleeps are not ticks and are not coalesced: openraft sleeps for a microsecond between two completed writes.
 const TICK_MIN: Duration = Duration::from_micros(10);
 
-/// See the module.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 

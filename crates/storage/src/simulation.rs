@@ -1,7 +1,7 @@
-//! Time and chance as a simulation gives them to the thread that it runs on. Feature `simulation`, for tests alone.
+//! A thread-local simulated clock and random number generator for tests (feature `simulation`).
 //!
-//! The feature adds and never replaces: on any other thread, and in any program that has no simulation, time and chance
-//! are those of the machine, so that a workspace built as a whole holds the same server as one built alone.
+//! The feature is additive: threads that do not run a simulation use the real clock and real randomness. The server
+//! therefore behaves the same when a workspace build enables the feature.
 
 use std::cell::Cell;
 
@@ -10,28 +10,28 @@ thread_local! {
     static CHANCE: Cell<u64> = const { Cell::new(0) };
 }
 
-/// From now on this thread is a simulation, and its clock stands here.
+/// Sets the simulated clock, and marks this thread as running a simulation.
 pub fn set_now_ms(now: u64) {
     NOW_MS.set(Some(now));
 }
 
-/// Milliseconds of the simulated clock; `None` on a thread that simulates nothing.
+/// Returns the simulated time, or `None` if this thread does not run a simulation.
 #[must_use]
 pub fn now_ms() -> Option<u64> {
     NOW_MS.get()
 }
 
-/// Puts another state of chance in place and gives back the one before: each simulated node has its own, so that what
-/// one node draws moves no other.
+/// Replaces the random number generator's state and returns the old state. Each simulated node has its own state, so
+/// the nodes' random sequences are independent.
 pub fn swap_chance(state: u64) -> u64 {
     CHANCE.replace(state)
 }
 
-/// The next number of this thread's chance; `None` on a thread that simulates nothing.
+/// Returns the next random number, or `None` if this thread does not run a simulation.
 #[must_use]
 pub fn draw() -> Option<u64> {
     now_ms()?;
-    // SplitMix64: a counter, and a mixer of its bits.
+    // This is the SplitMix64 generator.
     let state = CHANCE.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
     CHANCE.set(state);
     let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

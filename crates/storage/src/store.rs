@@ -1,4 +1,4 @@
-//! The store of a node: a sled database and a journal, each with a witness and a writer thread, and the groups in them.
+//! A node's store: a sled database and a journal, each with its own witness and writer thread.
 
 mod erase;
 
@@ -44,21 +44,21 @@ use std::{
     time::Duration,
 };
 
-/// Most groups in one store, beside the inbox groups: what a slot of the witness has room for.
+/// The maximum number of groups in a store, excluding inbox groups. The size of a witness slot sets this limit.
 pub const GROUPS_MAX: usize = 256;
 
-/// How often, and how long apart, the database is opened anew while sled's threads of a store closed just before in
-/// this process still hold its lock.
+/// How often opening the database is retried. If this process has just closed a store, sled's threads may still hold
+/// its lock.
 const LOCK_ATTEMPTS: u32 = 100;
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Key in sled's default tree under which the directory's id is kept.
+/// The key of the data directory's id in sled's default tree.
 const DIRECTORY_KEY: &[u8] = b"directory";
 
-/// An inbox group has so many times the entry cache of another group: one of its entries may fill that.
+/// Multiplier for the entry cache of an inbox group, where a single entry can fill a cache of the normal size.
 const INBOX_CACHE_FACTOR: usize = 8;
 
-/// The store. Dropping it closes it.
+/// The durable storage of all Raft groups of a node. Dropping the store closes it.
 pub struct Store {
     shared: Arc<Shared>,
     directory: DataDirectory,
@@ -68,23 +68,23 @@ pub struct Store {
 struct Open {
     database: Option<sled::Db>,
     groups: BTreeMap<GroupId, (Arc<Group>, Option<SnapshotStore>)>,
-    /// `None` until there is an inbox group, so that the directory stays as earlier releases know it.
+    /// `None` until an inbox group exists, so that the data directory stays compatible with earlier releases.
     journal: Option<Arc<Journal>>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Store {
-    /// Opens the store in a data directory, reads all of its logs back and checks them, and starts the writer thread.
-    /// Blocks on the disk, for a time that grows with the logs.
+    /// Opens the store in a data directory, loads and verifies all logs, and starts the writer thread. Blocks on disk
+    /// I/O for a time proportional to the size of the logs.
     ///
     /// # Errors
-    /// When anything on disk is not what was acknowledged, or the file system refuses. A refused store is left as it is,
-    /// except for what sled does when it opens.
+    /// Fails on an I/O error or if the stored data differs from what was acknowledged. A rejected store is not
+    /// modified, except for the repairs that sled makes when it opens.
     pub fn open(directory: &DataDirectory, config: StoreConfig) -> Result<Store, StoreError> {
         Store::open_with(directory, config, None)
     }
 
-    /// [`Store::open`] with another way to sync the database.
+    /// Opens the store like [`Store::open`], optionally with a custom function that syncs the database.
     pub(crate) fn open_with(
         directory: &DataDirectory,
         config: StoreConfig,
@@ -95,7 +95,7 @@ impl Store {
         let (database, witness, groups) = opened.unwrap_or_else(|panic| {
             let reason = panic.downcast_ref::<String>().cloned();
             let reason = reason.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            let reason = format!("it stopped with: {}", reason.unwrap_or_else(|| "no message".to_owned()));
+            let reason = format!("recovery panicked: {}", reason.unwrap_or_else(|| "no message".to_owned()));
             Err(StoreError::Database { path: path.clone(), reason })
         })?;
         let io = |source: io::Error| StoreError::Io { path: path.clone(), source };
@@ -135,13 +135,13 @@ impl Store {
         Ok(store)
     }
 
-    /// The file for the clocks of the groups.
+    /// Returns the file that stores the groups' cluster times.
     #[must_use]
     pub fn clock_file(&self) -> ClockFile {
         ClockFile::of(&self.directory)
     }
 
-    /// The journal. The first call reads it back, or creates it.
+    /// Returns the journal. The first call replays or creates it.
     fn journal(&self, open: &mut Open) -> Result<Arc<Journal>, StoreError> {
         if let Some(journal) = &open.journal {
             return Ok(Arc::clone(journal));
@@ -161,12 +161,12 @@ impl Store {
         Arc::new(Group::new(id, None, mark, None, cache))
     }
 
-    /// The log and the snapshots of a group; an empty one if it is new. Repeated calls give handles to the same. Blocks
-    /// on the disk for as long as it takes to read the newest snapshot.
+    /// Returns handles to a group's log and snapshots, which are empty for a new group. Repeated calls share the same
+    /// state. Blocks while the newest snapshot is read.
     ///
     /// # Errors
-    /// When the newest snapshot is damaged, or none reaches the beginning of the log; when there are too many groups, or
-    /// the store failed or was closed.
+    /// Fails if the newest snapshot is damaged, if no snapshot covers the purged entries, if there are too many groups,
+    /// or if the store has failed or is closed.
     pub fn group(&self, group: GroupId) -> Result<(LogStore, SnapshotStore), StoreError> {
         self.shared.health.check().map_err(|error| StoreError::Unavailable(error.to_string()))?;
         let mut open = self.open.lock();
@@ -204,13 +204,13 @@ impl Store {
         Ok((LogStore { group: Arc::clone(log), shared: Arc::clone(&self.shared), journal }, snapshots))
     }
 
-    /// The groups that have a log here.
+    /// Returns the groups that have a log in this store.
     #[must_use]
     pub fn groups(&self) -> Vec<GroupId> {
         self.open.lock().groups.keys().copied().collect()
     }
 
-    /// The last entry of each log; 0 of one that has none.
+    /// Returns the index of each group's last log entry, or 0 for an empty log.
     #[must_use]
     pub fn log_ends(&self) -> BTreeMap<GroupId, u64> {
         let open = self.open.lock();
@@ -218,41 +218,39 @@ impl Store {
         open.groups.iter().map(|(id, (group, _))| (*id, end(group))).collect()
     }
 
-    /// Whether the store can still be trusted.
-    ///
-    /// # Errors
-    /// A sentence saying what failed first. It never recovers: the process has to end.
+    /// Returns the first failure's message if the store has failed. A failed store never recovers, so the process must
+    /// exit.
     pub fn health(&self) -> Result<(), String> {
         self.shared.health.reason().map_or(Ok(()), |reason| Err(reason.to_owned()))
     }
 
-    /// A number that identifies the oldest write to a log that is in progress. It stays the same while the disk hangs.
+    /// Returns an id for the oldest log write in progress. The id does not change while the disk hangs.
     #[must_use]
     pub fn oldest_write(&self) -> Option<u64> {
         self.shared.writes.oldest()
     }
 
-    /// Whether the store has failed because its disk was full, and the disk has room now. A new process can open it.
-    /// Blocks on the disk, if the store has failed.
+    /// Returns true if the store failed because the disk was full and there is now enough free space for a new process
+    /// to open it. May block on disk I/O if the store has failed.
     #[must_use]
     pub fn has_room_again(&self) -> bool {
         self.shared.health.ran_out_of_room() && free_space::suffices(self.directory.path())
     }
 
-    /// Group commits since the store was opened: how often the disk was waited for.
+    /// Returns the number of group commits since the store was opened.
     #[must_use]
     pub fn commits(&self) -> u64 {
         self.shared.commits.load(Ordering::Relaxed)
     }
 
-    /// Values of purged entries deleted from the database since the store was opened.
+    /// Returns the number of sled values deleted for purged entries since the store was opened.
     #[must_use]
     pub fn purged_values(&self) -> u64 {
         self.shared.purged_values.load(Ordering::Relaxed)
     }
 
-    /// Writes what is queued, refuses everything from now on, and waits for the writer threads. Blocks on the disk.
-    /// Handles that are still around get errors.
+    /// Completes the queued writes and waits for the writer threads to exit. Later writes through remaining handles
+    /// fail. Blocks on disk I/O.
     pub fn close(&self) {
         self.shared.queue.close();
         let mut open = self.open.lock();
@@ -267,7 +265,7 @@ impl Store {
         let trees: Vec<sled::Tree> = open.groups.values().filter_map(|(group, _)| group.close()).collect();
         let database = open.database.take();
         if self.health().is_err() {
-            // sled's destructors write; a failed store writes nothing any more.
+            // sled's destructors write to the disk, which a failed store must not do.
             std::mem::forget((trees, database));
         }
     }
@@ -285,10 +283,10 @@ fn open_all(directory: &DataDirectory, path: &Path, config: &StoreConfig) -> Res
     let io = |source: io::Error| StoreError::Io { path: path.to_owned(), source };
     let refuse = |reason: String| StoreError::Database { path: path.to_owned(), reason };
     let witness_path = witness_path(directory.path());
-    // Before sled, which repairs what it opens.
+    // Check the witness first, because sled modifies the database when it opens it.
     let witness = Witness::open(&witness_path, directory.id())?;
     if witness.is_some() && !path.join("db").exists() {
-        return Err(refuse("its file is missing".to_owned()));
+        return Err(refuse("the database file is missing".to_owned()));
     }
     atomic_file::create_directory(path).map_err(io)?;
     for cached in [&path.join("blobs"), path] {
@@ -322,7 +320,7 @@ fn open_all(directory: &DataDirectory, path: &Path, config: &StoreConfig) -> Res
     Ok((database, witness, groups))
 }
 
-#[expect(clippy::disallowed_methods, reason = "between two looks at a lock whose release nothing announces; bounded")]
+#[expect(clippy::disallowed_methods, reason = "bounded polling for a lock that has no release notification")]
 pub(crate) fn open_database(path: &Path, config: &StoreConfig) -> Result<sled::Db, StoreError> {
     let settings = sled::Config::new().path(path).cache_capacity(config.cache_capacity_bytes).flush_every_ms(None);
     let mut attempts = 0;
@@ -341,17 +339,17 @@ pub(crate) fn open_database(path: &Path, config: &StoreConfig) -> Result<sled::D
     }
 }
 
-/// Notices a database that was put into another node's directory.
+/// Detects a database that was moved here from another data directory.
 fn check_directory_id(database: &sled::Db, id: DirectoryId, is_new: bool, path: &Path) -> Result<(), StoreError> {
     let refuse = |reason: String| StoreError::Database { path: path.to_owned(), reason };
     match database.get(DIRECTORY_KEY).map_err(|error| refuse(error.to_string()))? {
         Some(found) if found.as_ref() == id.0 => Ok(()),
-        Some(_) => Err(refuse("it was made for another data directory".to_owned())),
+        Some(_) => Err(refuse("it was created for another data directory".to_owned())),
         None if is_new => {
             database.insert(DIRECTORY_KEY, &id.0).map_err(|error| refuse(error.to_string()))?;
             Ok(())
         }
-        None => Err(refuse("it does not say which data directory it was made for".to_owned())),
+        None => Err(refuse("it contains no data directory id".to_owned())),
     }
 }
 

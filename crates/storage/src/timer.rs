@@ -1,18 +1,19 @@
-//! Periodic timers of a node fire together. Every group ticks by itself, and waking the thread costs more than a tick.
+//! Coalesces a node's periodic timers. Each Raft group has its own tick, and waking the thread costs more than
+//! processing a tick.
 
 use std::{sync::LazyLock, time::Duration};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Timers fire at multiples of this. It is openraft's tick at the usual heartbeat.
+/// Timers fire at multiples of this period, which equals openraft's tick at the default heartbeat interval.
 const GRID: Duration = Duration::from_millis(20);
 
-/// Each process has its own, so that the elections of two nodes do not begin in step.
+/// The start of the timer grid. It differs between processes, so that two nodes do not start elections simultaneously.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Sleeps for `duration`, and up to 20 ms longer.
+/// Sleeps for `duration`, rounded up by at most 20 ms so that timers fire together.
 pub fn sleep_coarsely(duration: Duration) -> Sleep {
     let deadline = Instant::now() + duration;
-    // The origin is real time, which no seed decides.
+    // A simulation must not use the origin, which comes from the real clock and is not deterministic.
     #[cfg(feature = "simulation")]
     if crate::simulation::now_ms().is_some() {
         return sleep_until(deadline);

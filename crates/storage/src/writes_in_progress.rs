@@ -1,22 +1,21 @@
-//! Which writes the writer threads are in, so that a caller can tell a hung disk from a busy one.
+//! Tracks the current write of each writer thread, so that a caller can distinguish a hung disk from a busy one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A thread that writes.
 #[derive(Clone, Copy)]
 pub(crate) enum WriterThread {
     Database,
     Journal,
 }
 
-/// The number of the current write of each thread; 0 while it is idle. Numbers grow over both threads.
+/// The sequence number of each thread's current write, or 0 while the thread is idle. Both threads share one counter.
 #[derive(Default)]
 pub(crate) struct WritesInProgress {
     started: AtomicU64,
     current: [AtomicU64; 2],
 }
 
-/// A write lasts until this is dropped.
+/// Marks a write as in progress until it is dropped.
 pub(crate) struct Write<'a>(&'a AtomicU64);
 
 impl WritesInProgress {

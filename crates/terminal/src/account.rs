@@ -1,4 +1,4 @@
-//! The account that a verb asks with.
+//! The options for the user name and password with which a subcommand authenticates.
 
 use crate::failure::Failure;
 use clap::Args;
@@ -20,7 +20,7 @@ pub struct AccountArguments {
 }
 
 impl AccountArguments {
-    /// The value of the header `Authorization`; none without a user.
+    /// Returns the value of the `Authorization` header, or `None` if no user is given.
     pub fn authorization(&self) -> Result<Option<String>, Failure> {
         let Some(user) = &self.user else { return Ok(None) };
         if let (None, Some(file)) = (&self.password, &self.password_file) {

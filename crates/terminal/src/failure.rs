@@ -1,8 +1,9 @@
-//! Why the program ends with exit code 1, in sentences for whoever called it.
+//! The error type that makes the program exit with code 1.
 
 use std::{fmt, io};
 
-/// Sentences for standard error; none when there is nobody left to read them.
+/// Error messages for standard error. The list is empty if standard output was closed, so that the program exits
+/// quietly.
 #[derive(Debug)]
 pub struct Failure(Vec<String>);
 
@@ -15,7 +16,7 @@ impl Failure {
         Failure(sentences)
     }
 
-    /// What happened, and to what.
+    /// Creates a failure from a description of the failed operation and its I/O error.
     pub fn io(what: impl fmt::Display, error: &io::Error) -> Failure {
         Failure::new(format!("{what}: {error}"))
     }

@@ -1,4 +1,5 @@
-//! What all subcommands share: terminal-safe output, the error that ends the program, credentials flags and the open file limit.
+//! Code that all subcommands share: terminal-safe output, the top-level error type, credential options and the open
+//! file limit.
 
 #![forbid(unsafe_code)]
 

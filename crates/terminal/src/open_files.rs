@@ -1,8 +1,9 @@
-//! The limit on open files: each connection is one, and the usual soft limit of 1024 is far below what a node serves.
+//! Raises the open file limit. Each connection uses one descriptor, and the usual soft limit of 1024 is far too low for
+//! a node.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the soft limit to the hard one and returns what is allowed now; `None` is no limit.
+/// Raises the soft limit to the hard limit and returns the limit in effect. `None` means unlimited.
 pub fn raise_limit() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     if limit.current == limit.maximum {

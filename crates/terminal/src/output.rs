@@ -1,5 +1,6 @@
-//! Standard output and standard error. A reader that went away (`| head`) ends the program quietly instead of with a
-//! panic, and nothing that strangers chose (client ids, names, topics) steers the terminal that it is shown on.
+//! Writes to standard output and standard error. A closed pipe (`| head`) makes the program exit quietly instead of
+//! panicking. Control characters are escaped, so that untrusted text (client ids, names, topics) cannot control the
+//! terminal.
 
 use crate::failure::Failure;
 use serde_json::Value;
@@ -9,27 +10,26 @@ use std::{
     io::{self, Write},
 };
 
-/// Writes a text of whole lines and flushes it.
+/// Writes complete lines to standard output and flushes it.
 pub fn print(text: impl fmt::Display) -> Result<(), Failure> {
     write(&printable_lines(&text.to_string()))
 }
 
-/// Writes a line.
 pub fn line(text: impl fmt::Display) -> Result<(), Failure> {
     print(format_args!("{text}\n"))
 }
 
-/// Writes JSON and the end of a line.
+/// Writes JSON followed by a newline.
 pub fn json(text: impl fmt::Display) -> Result<(), Failure> {
     write(&format!("{}\n", printable_json(&text.to_string())))
 }
 
-/// A list as one JSON object under this name, or each of it in a line of its own.
+/// Writes a list as one JSON object with the key `name`, or, with `in_lines`, as one item per line.
 pub fn json_list(name: &str, list: &[Value], in_lines: bool) -> Result<(), Failure> {
     if in_lines { list.iter().try_for_each(json) } else { json(serde_json::json!({ name: list })) }
 }
 
-/// What was done: as one JSON object a line where that is wanted, else as a sentence.
+/// Prints a command's result, either as one line of JSON or as a sentence.
 pub fn done(as_json: bool, object: &Value, sentence: impl fmt::Display) -> Result<(), Failure> {
     if as_json { json(object) } else { line(sentence) }
 }
@@ -47,23 +47,23 @@ pub fn complain(text: impl fmt::Display) {
     let _ = writeln!(io::stderr().lock(), "rollcall: {}", printable_lines(&text.to_string()));
 }
 
-/// A text that somebody else chose, for a place within a line: it neither ends the line nor steers the terminal.
+/// Escapes untrusted text for use within a line, so that it can neither end the line nor control the terminal.
 pub fn printable(text: &str) -> Cow<'_, str> {
     escaped(text, steers, |c| c.escape_unicode().to_string())
 }
 
-/// The same for whole lines.
+/// Like [`printable`], but keeps newlines and tabs.
 fn printable_lines(text: &str) -> Cow<'_, str> {
     escaped(text, |c| !matches!(c, '\n' | '\t') && steers(c), |c| c.escape_unicode().to_string())
 }
 
-/// The same JSON, with nothing in it that steers a terminal: whoever writes JSON escapes the first 32 characters only.
-/// The others stand inside strings, where JSON has an escape for them.
+/// Escapes terminal control characters in JSON without changing its value. JSON serializers escape only U+0000 to
+/// U+001F. The other control characters can occur only inside strings, where a `\u` escape is valid.
 fn printable_json(text: &str) -> Cow<'_, str> {
     escaped(text, |c| !matches!(c, '\n' | '\t') && steers(c), |c| format!("\\u{:04x}", u32::from(c)))
 }
 
-/// Controls of a terminal, those of eight bits included, and characters that turn the direction of what stands around them.
+/// Returns true for control characters (including the 8-bit ones), Unicode line separators and text direction controls.
 fn steers(c: char) -> bool {
     c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -83,7 +83,8 @@ fn escaped(text: &str, unwanted: impl Fn(char) -> bool, escape: impl Fn(char) ->
     Cow::Owned(shown)
 }
 
-/// Rows under a header, columns as wide as their widest cell and two spaces apart. Cells are made [`printable`].
+/// Formats rows as a table. Columns are as wide as their widest cell and two spaces apart. Cells are escaped with
+/// [`printable`].
 pub fn table(header: &[&str], rows: &[Vec<String>], widths_at_least: &mut Vec<usize>, with_header: bool) -> String {
     let rows: Vec<Vec<Cow<'_, str>>> =
         rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
@@ -106,7 +107,7 @@ pub fn table(header: &[&str], rows: &[Vec<String>], widths_at_least: &mut Vec<us
 fn push_row(text: &mut String, cells: &[impl AsRef<str>], widths: &[usize]) {
     let mut line = String::new();
     for (cell, width) in cells.iter().zip(widths) {
-        // Not `format!`, whose width is limited to 65 535.
+        // `format!` cannot pad here, because its width is limited to 65,535.
         let cell = cell.as_ref();
         line.push_str(cell);
         line.extend(std::iter::repeat_n(' ', width.saturating_sub(cell.chars().count()) + 2));

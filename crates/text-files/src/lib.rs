@@ -1,7 +1,7 @@
-//! Files as people save them: text with a byte-order mark or in UTF-16, lists with the line ends of other systems, PEM that
-//! was joined, indented or written by another tool. What cannot be understood is refused with its cause, never left out.
+//! Reads text files as different editors and tools write them: with a byte-order mark, in UTF-16, with any line ending,
+//! or as concatenated or indented PEM. Invalid content causes an error and is never skipped.
 //!
-//! Start with [`text()`]. What does not belong here: what a file means.
+//! Start with [`text()`].
 
 #![forbid(unsafe_code)]
 

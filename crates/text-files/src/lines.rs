@@ -1,13 +1,13 @@
-//! The lines of a list that may be longer than memory.
+//! Streams the lines of a list file that may be larger than memory.
 
 use crate::text::{MARK, MARKS_OF_UTF16, text};
 use std::io::{self, BufRead, Read as _};
 
-/// The longest list in UTF-16, which is read whole: 64 MiB.
+/// The maximum size of a UTF-16 list, which must be read into memory at once.
 const UTF16_BYTES_MAX: u64 = 64 << 20;
 
-/// The lines with their numbers from 1, without their ends (LF, CR LF or CR), and without a byte-order mark before the
-/// first. Empty ones are left out.
+/// Returns the non-empty lines with their 1-based line numbers. Strips line endings (LF, CR LF or CR) and a leading
+/// byte-order mark.
 pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Result<(usize, String)>>> {
     let list: Box<dyn BufRead> = match begin(&mut list) {
         Ok(Some(whole)) => Box::new(io::Cursor::new(whole)),
@@ -31,9 +31,9 @@ pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Re
     Box::new((1..).zip(split).map(line).filter(|line| !matches!(line, Ok((_, text)) if text.is_empty())))
 }
 
-/// Takes a byte-order mark off the list, and all of a list in UTF-16.
+/// Skips a UTF-8 byte-order mark. If the input is UTF-16, reads and returns all of it.
 fn begin(list: &mut impl BufRead) -> io::Result<Option<String>> {
-    // A pipe may give a few bytes only; a mark comes in one piece with what follows it.
+    // A pipe may return only a few bytes, but the byte-order mark is assumed to arrive in one read.
     let start = list.fill_buf()?;
     let (is_marked, is_utf16) = (start.starts_with(&MARK), MARKS_OF_UTF16.iter().any(|mark| start.starts_with(mark)));
     if is_marked {
@@ -42,7 +42,7 @@ fn begin(list: &mut impl BufRead) -> io::Result<Option<String>> {
     if is_utf16 {
         let mut whole = Vec::new();
         if list.take(UTF16_BYTES_MAX + 1).read_to_end(&mut whole)? as u64 > UTF16_BYTES_MAX {
-            return Err(io::Error::other("a list as long as this must be UTF-8"));
+            return Err(io::Error::other("the UTF-16 list is larger than 64 MiB; save the list as UTF-8"));
         }
         return text(&whole).map(|text| Some(text.into_owned())).map_err(io::Error::other);
     }

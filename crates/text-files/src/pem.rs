@@ -1,4 +1,4 @@
-//! PEM (RFC 7468) as people save and tools write it, given on in the plain form that every library reads.
+//! Parses PEM (RFC 7468) leniently and re-encodes it in the canonical form that every library accepts.
 
 use crate::text::{NotText, line_at, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -7,62 +7,49 @@ use std::fmt::Write as _;
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
-/// How the labels of certificates end. One that openssl writes as trusted has its notes behind it.
+/// The suffix of all certificate labels. In OpenSSL's `TRUSTED CERTIFICATE` blocks, trust settings follow the
+/// certificate.
 const CERTIFICATE: &str = "CERTIFICATE";
 const TRUSTED: &str = "TRUSTED CERTIFICATE";
 const PRIVATE_KEY: &str = "PRIVATE KEY";
 const PUBLIC_KEY: &str = "PUBLIC KEY";
-/// Characters in a line of Base64.
 const LINE: usize = 64;
 
-/// Why a file is no PEM, or has not what is looked for.
+/// The file is not valid PEM or lacks the required block. Line numbers start at 1.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PemError {
-    /// No text.
     #[error(transparent)]
     NotText(#[from] NotText),
-    /// DER, or an archive.
+    /// The file is DER or a PKCS #12 archive.
     #[error(
-        "it is binary, not PEM: `openssl x509 -inform der` makes PEM of a certificate in DER, `openssl pkcs12 -nodes` of an \
-         archive"
+        "the file is binary, not PEM; convert a DER certificate with `openssl x509 -inform der`, or a PKCS \
+         #12 archive with `openssl pkcs12 -nodes`"
     )]
     Binary,
-    /// A block that is cut off, or whose first or last line is not as it should be.
-    #[error("line {line}: not a whole block from -----BEGIN …----- to -----END …-----")]
-    Broken {
-        /// From 1.
-        line: usize,
-    },
-    /// A block whose content is no Base64.
-    #[error("line {line}: what follows is not Base64")]
-    NotBase64 {
-        /// From 1.
-        line: usize,
-    },
-    /// The key wants a password.
+    /// A block is truncated, or its BEGIN or END line is malformed.
+    #[error("line {line}: incomplete PEM block; expected matching -----BEGIN …----- and -----END …----- lines")]
+    Broken { line: usize },
+    #[error("line {line}: the content of the PEM block is not Base64")]
+    NotBase64 { line: usize },
     #[error(
-        "line {line}: the private key is encrypted, and nobody is there to type its password; `openssl pkey -in FILE -out NEW` \
-         writes it without one"
+        "line {line}: the private key is encrypted, which is not supported; decrypt it with `openssl pkey -in \
+         FILE -out NEW`"
     )]
-    Encrypted {
-        /// From 1.
-        line: usize,
-    },
-    /// Other things are in it, or nothing.
-    #[error("no {wanted} in it{}", but(.found))]
+    Encrypted { line: usize },
+    /// The file contains no block of the required kind.
+    #[error("the file contains no {wanted}{}", but(.found))]
     Lacks {
-        /// What is looked for.
         wanted: &'static str,
-        /// Labels of what is there.
+        /// The labels of the blocks that the file does contain.
         found: Vec<String>,
     },
 }
 
 fn but(found: &[String]) -> String {
-    if found.is_empty() { String::new() } else { format!(", but {}", found.join(", ")) }
+    if found.is_empty() { String::new() } else { format!(", only {}", found.join(", ")) }
 }
 
-/// The blocks of a file.
+/// The parsed blocks of a PEM file.
 #[derive(Clone, Debug)]
 pub struct Pem {
     blocks: Vec<Block>,
@@ -77,12 +64,9 @@ struct Block {
 }
 
 impl Pem {
-    /// Reads all blocks. Text between them is allowed, as tools write it there; half a block is not.
-    ///
-    /// # Errors
-    /// When a part of it cannot be understood.
+    /// Parses all blocks. Allows text between blocks, which some tools write, but rejects an incomplete block.
     pub fn read(bytes: &[u8]) -> Result<Pem, PemError> {
-        // A sequence with a length of two bytes: what certificates, keys and archives begin with.
+        // DER certificates, keys and PKCS #12 archives start with an ASN.1 SEQUENCE that has a two-byte length.
         if bytes.starts_with(&[0x30, 0x82]) {
             return Err(PemError::Binary);
         }
@@ -106,10 +90,7 @@ impl Pem {
         Ok(Pem { blocks })
     }
 
-    /// The certificates in DER, in their order.
-    ///
-    /// # Errors
-    /// When there is none.
+    /// Returns the certificates as DER, in file order. Fails if there is none.
     pub fn certificates(&self) -> Result<Vec<Vec<u8>>, PemError> {
         let of = |block: &Block| match &*block.label {
             TRUSTED => first_element(&block.der).map(<[u8]>::to_vec).ok_or(PemError::NotBase64 { line: block.line }),
@@ -120,18 +101,12 @@ impl Pem {
         if certificates.is_empty() { Err(self.lacks("certificate")) } else { Ok(certificates) }
     }
 
-    /// The certificates in plain PEM, in their order.
-    ///
-    /// # Errors
-    /// When there is none.
+    /// Returns the certificates as canonical PEM, in file order. Fails if there is none.
     pub fn certificates_in_pem(&self) -> Result<String, PemError> {
         Ok(self.certificates()?.iter().map(|der| in_pem(CERTIFICATE, der)).collect())
     }
 
-    /// The first private key in plain PEM.
-    ///
-    /// # Errors
-    /// When there is none that can be read without a password.
+    /// Returns the first private key as canonical PEM. Fails if there is none or if it is encrypted.
     pub fn private_key(&self) -> Result<String, PemError> {
         let mut keys = self.blocks.iter().filter(|block| block.label.ends_with(PRIVATE_KEY));
         let first = keys.next().ok_or_else(|| self.lacks("private key"))?;
@@ -141,10 +116,8 @@ impl Pem {
         }
     }
 
-    /// The first public key in plain PEM, or the first certificate, which has one in it.
-    ///
-    /// # Errors
-    /// When there is none.
+    /// Returns the first public key as canonical PEM, or else the first certificate, which contains one. Fails if there
+    /// is neither.
     pub fn public_key(&self) -> Result<String, PemError> {
         let first = |label| self.blocks.iter().find(|block| block.label.ends_with(label));
         first(PUBLIC_KEY)
@@ -160,7 +133,7 @@ impl Pem {
 
 impl Block {
     fn read(label: &str, content: &str, line: usize) -> Result<Block, PemError> {
-        // Old keys begin with headers such as `Proc-Type: 4,ENCRYPTED`.
+        // Legacy keys start with headers such as `Proc-Type: 4,ENCRYPTED`.
         let (headers, content): (Vec<&str>, Vec<&str>) = content.lines().partition(|line| line.contains(':'));
         let is_encrypted = label.starts_with("ENCRYPTED") || headers.iter().any(|header| header.contains("ENCRYPTED"));
         let content: String = content.iter().flat_map(|line| line.split_whitespace()).collect();
@@ -169,7 +142,7 @@ impl Block {
     }
 }
 
-/// Between blocks, no line may look like the beginning or end of one, whatever became of its dashes.
+/// Rejects text between blocks that looks like a BEGIN or END line, even if an editor has altered its dashes.
 fn no_mark(text: &str, from: usize, between: &str) -> Result<(), PemError> {
     let is_mark = |line: &str| {
         line.trim_start().starts_with(['-', '\u{2013}', '\u{2014}']) && (line.contains("BEGIN") || line.contains("END"))
@@ -181,10 +154,9 @@ fn no_mark(text: &str, from: usize, between: &str) -> Result<(), PemError> {
     }
 }
 
-/// The first element of DER.
 fn first_element(der: &[u8]) -> Option<&[u8]> {
     let (&length, behind) = der.get(1..)?.split_first()?;
-    // A short length stands for itself, a longer one says how many bytes it has.
+    // In the short form, this byte is the length. In the long form, it gives the number of length bytes.
     let digits = if length < 0x80 { 0 } else { usize::from(length & 0x7F) };
     let long = behind.get(..digits).filter(|_| digits <= 4)?;
     let length =
@@ -253,8 +225,8 @@ mod tests {
     #[test]
     fn what_is_not_there_is_named_with_what_is() {
         let key = in_pem("PRIVATE KEY", FIRST);
-        assert_eq!(both(&key).unwrap_err().to_string(), "no certificate in it, but PRIVATE KEY");
-        assert_eq!(both("").unwrap_err().to_string(), "no certificate in it");
+        assert_eq!(both(&key).unwrap_err().to_string(), "the file contains no certificate, only PRIVATE KEY");
+        assert_eq!(both("").unwrap_err().to_string(), "the file contains no certificate");
         assert_eq!(Pem::read(&[0x30, 0x82, 1, 0]).unwrap_err(), PemError::Binary);
         assert_eq!(Pem::read(key.as_bytes()).unwrap().private_key(), Ok(key));
         let public = in_pem("PUBLIC KEY", FIRST);

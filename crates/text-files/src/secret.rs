@@ -1,4 +1,4 @@
-//! A file that holds one password or key.
+//! Reads a file that contains a single password or key.
 
 use std::{fs::File, io::Read, path::Path};
 
@@ -7,7 +7,7 @@ const SECRET_FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Returns the file's text without its final line ending.
 ///
 /// # Errors
-/// The reason, if the file cannot be read, is empty, is too long or is not text.
+/// Fails if the file cannot be read, is empty, is too long or is not text.
 pub fn read_secret_file(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     File::open(path)

@@ -1,36 +1,24 @@
-//! Bytes of a file as text, whichever way an editor wrote it.
+//! Decodes the bytes of a file as UTF-8 or UTF-16 text.
 
 use std::borrow::Cow;
 
-/// The mark at the beginning of UTF-8.
 pub(crate) const MARK: [u8; 3] = [0xEF, 0xBB, 0xBF];
-/// The marks at the beginning of UTF-16, the low byte first and the high byte first.
+/// The little-endian and big-endian UTF-16 byte-order marks.
 pub(crate) const MARKS_OF_UTF16: [[u8; 2]; 2] = [[0xFF, 0xFE], [0xFE, 0xFF]];
 
-/// Why bytes are no text.
+/// The bytes are not valid text. Line numbers start at 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotText {
-    /// Another encoding.
     #[error("line {line} is not UTF-8; save the file as UTF-8")]
-    NotUtf8 {
-        /// From 1.
-        line: usize,
-    },
-    /// It says that it is UTF-16, and is not.
-    #[error("it begins like UTF-16 and does not go on like it; save the file as UTF-8")]
+    NotUtf8 { line: usize },
+    #[error("the file has a UTF-16 byte-order mark but is not valid UTF-16; save the file as UTF-8")]
     NotUtf16,
-    /// UTF-16 or UTF-32 without a mark looks so.
-    #[error("line {line} has a character U+0000, which no text has; save the file as UTF-8")]
-    Nul {
-        /// From 1.
-        line: usize,
-    },
+    /// The file contains U+0000, which suggests UTF-16 or UTF-32 without a byte-order mark.
+    #[error("line {line} contains the null character U+0000; save the file as UTF-8")]
+    Nul { line: usize },
 }
 
-/// The text without its byte-order mark.
-///
-/// # Errors
-/// When it is neither UTF-8 nor marked UTF-16.
+/// Decodes UTF-8, or UTF-16 with a byte-order mark, and strips the byte-order mark.
 pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     let [low_first, high_first] = MARKS_OF_UTF16;
     let text = if let Some(units) = bytes.strip_prefix(&low_first) {
@@ -55,7 +43,7 @@ fn of_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
     text.ok().filter(|_| rest.is_empty()).ok_or(NotText::NotUtf16)
 }
 
-/// The number of the line in which a byte lies.
+/// Returns the 1-based number of the line that contains the byte at offset `at`.
 pub(crate) fn line_at(bytes: &[u8], at: usize) -> usize {
     bytes.iter().take(at).filter(|byte| **byte == b'\n').count() + 1
 }

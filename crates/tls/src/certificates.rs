@@ -1,4 +1,4 @@
-//! What is loaded now, and the configuration of rustls that looks there at each handshake.
+//! Holds the loaded certificates and the rustls configuration that reads them on each handshake.
 
 use crate::{
     client::{fingerprint, read},
@@ -19,8 +19,8 @@ use rustls::{
 };
 use std::{fmt, sync::Arc, time::Duration};
 
-/// The certificates of one node. Files that change are read again by a thread that ends with it; new files that
-/// cannot be used leave what was loaded in force.
+/// The certificates of one node. A background thread reloads changed files until this value is dropped. If the new
+/// files are invalid, the previous certificates stay in use.
 pub struct Certificates {
     config: Arc<ServerConfig>,
     for_anybody: Arc<ServerConfig>,
@@ -30,31 +30,28 @@ pub struct Certificates {
     _watch: FileWatch,
 }
 
-/// A client whose handshake is done, and who may come in.
+/// A client that passed the certificate check after its TLS handshake.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Admitted {
-    /// The client's certificate, where one was demanded.
+    /// The client's verified certificate, if one was requested and presented.
     pub certificate: Option<Arc<ClientCertificate>>,
 }
 
-/// The client showed no certificate where one is demanded, or one of other authorities.
+/// The client presented no certificate although one is required, or its certificate is not from a trusted CA.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("no certificate of an authority that may sign clients here")]
+#[error("the client did not present a certificate from a trusted CA")]
 pub struct ClientRefused;
 
 impl Certificates {
-    /// Reads all files and watches them.
+    /// Loads all files and watches them for changes.
     ///
     /// # Errors
-    /// When a file cannot be used, or the watching thread cannot be started.
+    /// Fails if a file is invalid or the watcher thread cannot be started.
     pub fn load(files: Vec<CertificateFiles>) -> Result<Self, LoadError> {
         Certificates::load_watching(files, WATCH_EVERY)
     }
 
-    /// The same, looking for changes this often.
-    ///
-    /// # Errors
-    /// As [`Certificates::load`].
+    /// Like [`Certificates::load`], but checks for changes at the given interval.
     pub fn load_watching(files: Vec<CertificateFiles>, every: Duration) -> Result<Self, LoadError> {
         let provider = Arc::new(ring::default_provider());
         let registered = Arc::<Mutex<Vec<CertificateDer<'static>>>>::default();
@@ -70,17 +67,17 @@ impl Certificates {
         let (target, known, used) = (loaded.clone(), registered.clone(), provider.clone());
         let paths = files.iter().flat_map(CertificateFiles::files).cloned().collect();
         let watch = FileWatch::start(paths, every, move || {
-            // Held, so that authorities registered meanwhile come after.
+            // Hold the lock during the reload, so that it cannot overwrite a concurrent CA registration.
             let known = known.lock();
             match Loaded::load(&files, &known, &used) {
                 Ok(fresh) => {
                     target.store(Arc::new(fresh));
                     reloaded(true);
-                    tracing::info!("changed certificates are in force");
+                    tracing::info!("reloaded the changed certificates");
                 }
                 Err(error) => {
                     reloaded(false);
-                    tracing::error!(%error, "changed certificates cannot be used; the old ones stay in force");
+                    tracing::error!(%error, "cannot load the changed certificates; the previous ones stay in use");
                 }
             }
         })
@@ -88,12 +85,12 @@ impl Certificates {
         Ok(Certificates { config: Arc::new(config), for_anybody, provider, registered, loaded, _watch: watch })
     }
 
-    /// The authorities that are registered from now on, as DER. One that cannot be used is left out.
+    /// Replaces the CA certificates (DER) that are registered at runtime. Invalid ones are logged and skipped.
     pub fn set_registered(&self, authorities: Vec<Vec<u8>>) {
         let usable = |der: Vec<u8>| {
             let authority = CertificateDer::from(der);
             let usable = verifier(std::slice::from_ref(&authority), &self.provider);
-            usable.inspect_err(|error| tracing::error!(%error, "a registered authority cannot be used")).ok()?;
+            usable.inspect_err(|error| tracing::error!(%error, "skipped an invalid registered CA certificate")).ok()?;
             Some(authority)
         };
         let usable: Vec<_> = authorities.into_iter().filter_map(usable).collect();
@@ -103,28 +100,25 @@ impl Certificates {
         }
         match self.loaded.load().with_registered(&usable, &self.provider) {
             Ok(fresh) => self.loaded.store(Arc::new(fresh)),
-            Err(error) => tracing::error!(%error, "the registered authorities cannot be used"),
+            Err(error) => tracing::error!(%error, "cannot apply the registered CA certificates"),
         }
         *registered = usable;
     }
 
-    /// The configuration for a server. It stays the same; certificates are looked up at each handshake.
+    /// Returns the server configuration. It never changes, because certificates are looked up on each handshake.
     #[must_use]
     pub fn server_config(&self) -> Arc<ServerConfig> {
         self.config.clone()
     }
 
-    /// The same for a server that asks no client for a certificate, whatever the entries say.
+    /// Returns a server configuration that never requests a client certificate, regardless of the certificate settings.
     #[must_use]
     pub fn server_config_for_anybody(&self) -> Arc<ServerConfig> {
         self.for_anybody.clone()
     }
 
-    /// Whether a client may stay after its handshake: the entry of the server name it asked for may demand a
-    /// certificate that the handshake alone did not.
-    ///
-    /// # Errors
-    /// When it may not.
+    /// Checks the client certificate against the requirements of the requested server name (SNI). These can be stricter
+    /// than the check during the handshake.
     pub fn admit(
         &self,
         server_name: Option<&str>,
@@ -199,7 +193,8 @@ impl Loaded {
         Ok(Loaded { entries, any_verifier, registered: each.into_iter().flatten().collect() })
     }
 
-    /// By exact name, then by wildcard, then the one without names, then the first.
+    /// Selects the entry for a server name. Tries an exact match, a wildcard match, the entry without names, and
+    /// finally the first entry.
     fn entry(&self, server_name: Option<&str>) -> Option<&Entry> {
         let entries = &self.entries;
         let named = server_name.map(str::to_ascii_lowercase).and_then(|name| {

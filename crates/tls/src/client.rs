@@ -1,5 +1,5 @@
-//! What a client's certificate says (RFC 5280), read from its DER. Only certificates that were verified come here; one
-//! that cannot be read is not admitted.
+//! Extracts the fields of a DER client certificate (RFC 5280). A verified certificate that cannot be parsed is
+//! rejected.
 
 use crate::entry::verifier;
 use rollcall_cluster::CertificateFields;
@@ -21,11 +21,11 @@ use x509_parser::{
     prelude::{GeneralName, X509Certificate, X509Name},
 };
 
-/// Most alternative names that are kept.
+/// The maximum number of subject alternative names that are extracted.
 const ALTERNATIVE_NAMES_MAX: usize = 32;
-/// `serialNumber` of a subject.
+/// The OID of the subject's `serialNumber` attribute.
 const SERIAL_NUMBER: &[u64] = &[2, 5, 4, 5];
-/// The attributes whose names RFC 4514 (3) spells out.
+/// The attribute short names defined in RFC 4514, 3.
 const SHORT_NAMES: [(&[u64], &str); 9] = [
     (&[2, 5, 4, 3], "CN"),
     (&[2, 5, 4, 7], "L"),
@@ -38,7 +38,7 @@ const SHORT_NAMES: [(&[u64], &str); 9] = [
     (&[0, 9, 2342, 19200300, 100, 1, 1], "UID"),
 ];
 
-/// Reads the certificate; `None` when it is none.
+/// Parses a DER certificate. Returns `None` if it is invalid.
 pub(crate) fn read(der: &CertificateDer<'_>) -> Option<ClientCertificate> {
     let (_, certificate) = parse_x509_certificate(der.as_ref()).ok()?;
     let validity = certificate.validity();
@@ -54,23 +54,22 @@ pub(crate) fn read(der: &CertificateDer<'_>) -> Option<ClientCertificate> {
     })
 }
 
-/// What a certificate is known by.
+/// Returns the SHA-256 fingerprint of a certificate.
 pub(crate) fn fingerprint(der: &CertificateDer<'_>) -> [u8; FINGERPRINT_BYTES] {
     Sha256::digest(der.as_ref()).into()
 }
 
-/// A certificate that somebody registers.
+/// A certificate submitted for registration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GivenCertificate {
-    /// Its DER.
     pub der: Vec<u8>,
-    /// What it says.
+    /// The parsed fields.
     pub certificate: ClientCertificate,
-    /// It may sign others.
+    /// True for a CA certificate.
     pub is_authority: bool,
 }
 
-/// Reads the one certificate of a PEM text; `None` when it is no such text.
+/// Parses PEM text. Returns `None` unless it contains exactly one valid certificate.
 #[must_use]
 pub fn given_certificate(pem: &str) -> Option<GivenCertificate> {
     let [der] = <[Vec<u8>; 1]>::try_from(Pem::read(pem.as_bytes()).ok()?.certificates().ok()?).ok()?;
@@ -80,7 +79,8 @@ pub fn given_certificate(pem: &str) -> Option<GivenCertificate> {
     Some(GivenCertificate { der: der.to_vec(), certificate, is_authority })
 }
 
-/// Whether an authority signed a certificate, both as DER. Their times are not looked at.
+/// Returns true if the CA signed the certificate (both DER). The certificate does not have to be valid at the current
+/// time.
 #[must_use]
 pub fn is_signed_by(certificate: &[u8], authority: &[u8]) -> bool {
     let provider = Arc::new(ring::default_provider());
@@ -88,7 +88,7 @@ pub fn is_signed_by(certificate: &[u8], authority: &[u8]) -> bool {
     let Ok(Some(verifier)) = verifier(std::slice::from_ref(&authority), &provider) else { return false };
     let certificate = CertificateDer::from(certificate.to_vec());
     let Some(read) = read(&certificate) else { return false };
-    // At a moment at which it counts, so that one for later can be registered before.
+    // Also verify at the start of the validity period, so that a certificate can be registered in advance.
     let moment = UnixTime::since_unix_epoch(Duration::from_secs(read.not_before_s.max(1)));
     let now = UnixTime::now();
     [now, moment].into_iter().any(|at| verifier.verify_client_cert(&certificate, &[], at).is_ok())
@@ -97,7 +97,7 @@ pub fn is_signed_by(certificate: &[u8], authority: &[u8]) -> bool {
 fn fields(subject: &X509Name<'_>) -> CertificateFields {
     let of = |arcs: &[u64]| -> Option<Box<str>> {
         let oid = Oid::from(arcs).ok()?;
-        // The last one is the most specific.
+        // If an attribute is repeated, the last value is the most specific.
         subject
             .iter_attributes()
             .filter(|one| *one.attr_type() == oid)
@@ -115,7 +115,7 @@ fn fields(subject: &X509Name<'_>) -> CertificateFields {
     }
 }
 
-/// As RFC 4514 writes it: the most specific part first.
+/// Formats the subject according to RFC 4514, with the most specific part first.
 fn distinguished_name(subject: &X509Name<'_>) -> String {
     let parts: Vec<String> = subject
         .iter_rdn()
@@ -138,7 +138,7 @@ fn distinguished_name(subject: &X509Name<'_>) -> String {
     parts.into_iter().rev().collect::<Vec<_>>().join(",")
 }
 
-/// RFC 4514, 2.4.
+/// Escapes an attribute value (RFC 4514, 2.4).
 fn escaped(value: &str) -> String {
     let last = value.chars().count().saturating_sub(1);
     let mut text = String::with_capacity(value.len());

@@ -1,4 +1,4 @@
-//! One certificate with its key, and what it is for: read from files and checked.
+//! Loads and validates one server certificate with its key, server names and client authentication settings.
 
 use rollcall_text_files::{Pem, PemError};
 use rustls::{
@@ -15,20 +15,22 @@ use std::{
 };
 use x509_parser::parse_x509_certificate;
 
-/// Where one certificate is, and whom it is shown.
+/// The files and settings of one server certificate.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CertificateFiles {
     /// PEM file with the certificate chain, leaf first.
     pub cert_file: PathBuf,
     /// PEM file with its private key.
     pub key_file: PathBuf,
-    /// The names clients ask for, `*.example.com` for all of one level; empty for whoever asks for no other.
+    /// The server names (SNI) that select this certificate. `*.example.com` matches one label. An empty list makes this
+    /// the default certificate.
     pub server_names: Vec<String>,
-    /// PEM file with the authorities of clients: who connects under these names must show a certificate of theirs.
+    /// PEM file with the client CAs. Clients that use these server names must present a certificate signed by one of
+    /// them.
     pub client_ca_file: Option<PathBuf>,
-    /// Authorities that are registered while the node runs count as well.
+    /// Also trusts the CAs that are registered at runtime.
     pub client_ca_registered: bool,
-    /// Clients of these names may show no certificate.
+    /// Allows clients that use these server names to connect without a certificate.
     pub client_certificate_optional: bool,
 }
 
@@ -38,50 +40,39 @@ impl CertificateFiles {
     }
 }
 
-/// Why certificates cannot be used.
+/// An error that prevents certificates from being loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// A file cannot be read.
     #[error("{}: {source}", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// A file does not hold what it should, or certificate and key do not belong together.
+    Read { path: PathBuf, source: io::Error },
+    /// A file has invalid content, or the key does not match the certificate.
     #[error("{}: {problem}", path.display())]
-    Content {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        problem: String,
-    },
-    /// No certificate is configured.
+    Content { path: PathBuf, problem: String },
     #[error("no certificate is configured")]
     None,
-    /// The thread that looks for changed files cannot be started.
-    #[error("changed certificates cannot be watched for: {0}")]
+    /// The file watcher thread cannot be started.
+    #[error("cannot watch the certificate files for changes: {0}")]
     Watch(io::Error),
 }
 
-/// One certificate, ready to be shown.
+/// A loaded server certificate and its client authentication settings.
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) key: Arc<CertifiedKey>,
     pub(crate) server_names: Vec<String>,
     pub(crate) authorities: Vec<CertificateDer<'static>>,
-    /// What clients of these names must show; `None`: they need no certificate.
+    /// `None` if clients that use these server names need no certificate.
     pub(crate) demand: Option<Demand>,
 }
 
-/// Whose certificate a client is to show.
+/// The requirements for client certificates.
 #[derive(Clone, Debug)]
 pub(crate) struct Demand {
     pub(crate) is_optional: bool,
-    /// Registered authorities count as well.
+    /// True if CAs registered at runtime are also trusted.
     pub(crate) registered: bool,
-    /// `None` while there is no authority at all.
+    /// `None` while there is no trusted CA.
     pub(crate) verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
@@ -123,7 +114,7 @@ impl Entry {
         Ok(Entry { key: Arc::new(key), server_names, authorities, demand })
     }
 
-    /// The same with other registered authorities.
+    /// Returns a copy of this entry that uses the given registered CAs.
     pub(crate) fn with_registered(
         &self,
         registered: &[CertificateDer<'static>],
@@ -140,7 +131,7 @@ impl Entry {
         Ok(Entry { key, server_names, authorities: self.authorities.clone(), demand })
     }
 
-    /// Exact names count before wildcards.
+    /// Returns true if a server name matches exactly, ignoring wildcards.
     pub(crate) fn has_name(&self, name: &str) -> bool {
         self.server_names.iter().any(|own| own == name)
     }
@@ -160,7 +151,7 @@ fn authorities_of(
     own.iter().chain(registered).cloned().collect()
 }
 
-/// Demands a certificate that one of the authorities signed; `None` where there is none.
+/// Builds a verifier that requires a client certificate signed by one of the CAs. Returns `None` if the list is empty.
 pub(crate) fn verifier(
     authorities: &[CertificateDer<'static>],
     provider: &Arc<CryptoProvider>,
@@ -190,14 +181,16 @@ fn of_pem(path: &Path, error: &PemError) -> LoadError {
     LoadError::Content { path: path.to_owned(), problem: error.to_string() }
 }
 
-/// Why no client would take a server's certificate, as far as the library's own words would not explain it.
+/// Returns an error message if the certificate is older than X.509 version 3, because the TLS library's own error is
+/// unclear.
 fn unfit(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, read) = parse_x509_certificate(certificate.as_ref()).ok()?;
     let version = read.version().0 + 1;
     (version < 3).then(|| {
         format!(
-            "its certificate is of X.509 version {version}, which TLS libraries refuse; sign it again with extensions, which \
-             makes version 3: `openssl x509 -req -extfile FILE …` with a line subjectAltName = DNS:…"
+            "the certificate uses X.509 version {version}, which TLS libraries reject; sign it again with \
+             extensions to get version 3: `openssl x509 -req -extfile FILE …`, where FILE contains \
+             subjectAltName = DNS:…"
         )
     })
 }

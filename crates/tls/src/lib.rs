@@ -1,10 +1,8 @@
-//! The certificates a node shows its clients: several, chosen by the server name they ask for (SNI), read again when
-//! their files change, with or without certificates of the clients. rustls with ring, TLS 1.2 and 1.3.
+//! The TLS certificates that a node presents to clients. Supports selection by server name (SNI), reloading of changed
+//! files and client certificates. Uses rustls with ring, and TLS 1.2 and 1.3.
 //!
-//! One [`Certificates`] serves all listeners of a node, whatever library speaks on them: the `ServerConfig` it gives
-//! stays the same and looks the certificate up at each handshake.
-//!
-//! What does not belong here: sockets, handshakes, the mesh's own certificates.
+//! One [`Certificates`] value serves all listeners of a node. Its `ServerConfig` never changes and looks up the
+//! certificate on each handshake. The mesh crate handles the certificates used between nodes.
 
 #![forbid(unsafe_code)]
 

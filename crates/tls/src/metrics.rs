@@ -1,11 +1,11 @@
-//! The metrics of certificates.
+//! The TLS certificate metrics.
 
 use metrics::{Unit, counter, describe_counter};
 
-/// Attempts to read changed files.
+/// Counts attempts to reload changed certificate files.
 const RELOADS: &str = "rollcall_tls_reloads_total";
 
-/// Registers the descriptions of the metrics with the recorder in force.
+/// Registers the metric descriptions with the installed recorder.
 pub fn describe_metrics() {
     describe_counter!(RELOADS, Unit::Count, "changed certificate files that were read again, by result");
 }

@@ -1,6 +1,6 @@
-//! Client certificates at the handshake, where rustls does not reveal which server name the client asked for: a
-//! certificate is asked for when any entry wants one, demanded when all do, and must be signed by an authority of one.
-//! Which entry it was is checked after the handshake ([`crate::Certificates::admit`]).
+//! Verifies client certificates during the handshake, where rustls does not expose the requested server name. A
+//! certificate is requested if any entry uses client authentication, and required if all entries require it. A CA of
+//! any entry may have signed it. [`crate::Certificates::admit`] checks the specific entry after the handshake.
 
 use crate::entry::Entry;
 use arc_swap::ArcSwap;
@@ -14,16 +14,16 @@ use rustls::{
 };
 use std::{fmt, sync::Arc};
 
-/// All entries together.
+/// All loaded certificate entries and their client verifiers.
 pub(crate) struct Loaded {
     pub(crate) entries: Vec<Entry>,
-    /// Accepts a client of any entry's authorities; `None` when no entry has any.
+    /// Trusts the client CAs of all entries. `None` if no entry has a CA.
     pub(crate) any_verifier: Option<Arc<dyn ClientCertVerifier>>,
-    /// Each registered authority by itself, by its fingerprint.
+    /// The fingerprint and a separate verifier for each registered CA.
     pub(crate) registered: Vec<([u8; FINGERPRINT_BYTES], Arc<dyn ClientCertVerifier>)>,
 }
 
-/// Asks what is loaded at the moment of each handshake.
+/// Delegates each handshake to the currently loaded certificates.
 pub(crate) struct CurrentVerifier {
     pub(crate) loaded: Arc<ArcSwap<Loaded>>,
     pub(crate) provider: Arc<CryptoProvider>,
@@ -44,7 +44,7 @@ impl ClientCertVerifier for CurrentVerifier {
         self.loaded.load().entries.iter().all(|entry| entry.demand.as_ref().is_some_and(|demand| !demand.is_optional))
     }
 
-    /// None are named: they may change with the files.
+    /// Sends no CA hints, because the CAs can change on reload.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -57,7 +57,7 @@ impl ClientCertVerifier for CurrentVerifier {
     ) -> Result<ClientCertVerified, Error> {
         match &self.loaded.load().any_verifier {
             Some(verifier) => verifier.verify_client_cert(end_entity, intermediates, now),
-            None => Err(Error::General("there is no authority of clients".into())),
+            None => Err(Error::General("no CA for client certificates is configured or registered".into())),
         }
     }
 

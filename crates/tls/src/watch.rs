@@ -1,4 +1,4 @@
-//! Looks at files from time to time and says when they changed. A thread of its own: files may lie on a slow disk.
+//! Polls files for changes. Uses a dedicated thread, because the files may be on a slow disk.
 
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -12,20 +12,20 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// How often files are looked at for a change, unless said otherwise.
+/// The default polling interval.
 pub const WATCH_EVERY: Duration = Duration::from_secs(5);
 
-/// The thread; it ends when this is dropped.
+/// A handle to the watcher thread. Dropping it stops the thread.
 pub struct FileWatch {
     stop: Arc<(Mutex<bool>, Condvar)>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl FileWatch {
-    /// Calls `changed` whenever a file has other content than at the last look, one of them `every` so often.
+    /// Polls the files at the interval `every` and calls `changed` when the content of any file has changed.
     ///
     /// # Errors
-    /// When the system gives no thread.
+    /// Fails if the thread cannot be spawned.
     pub fn start(paths: Vec<PathBuf>, every: Duration, changed: impl Fn() + Send + 'static) -> io::Result<Self> {
         let stop = Arc::new((Mutex::new(false), Condvar::new()));
         let stopped = stop.clone();
@@ -53,12 +53,12 @@ impl Drop for FileWatch {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread that watches certificates did not end well");
+            tracing::error!("the certificate watcher thread panicked");
         }
     }
 }
 
-/// What the files looked like. A file that is not there is one more look.
+/// The modification time, size and content hash of each file. A missing file is recorded as `None`.
 #[derive(PartialEq, Eq)]
 struct Look {
     times: Vec<Option<(SystemTime, u64)>>,
@@ -70,7 +70,7 @@ impl Look {
         Look { times: times(paths), contents: contents(paths) }
     }
 
-    /// The contents are only read when a time or size changed.
+    /// Takes a new snapshot, and reads the contents only if a modification time or size has changed.
     fn after(before: &Look, paths: &[PathBuf]) -> Look {
         let times = times(paths);
         let contents = if times == before.times { before.contents.clone() } else { contents(paths) };

@@ -74,8 +74,8 @@ fn a_certificate_that_clients_would_refuse_is_refused_with_the_cause() {
     fs::write(folder.path().join("old.pem"), VERSION_1).unwrap();
     assert!(refused("old.pem", "a.key").contains("X.509 version 1"));
     assert!(refused("a.pem", "b.key").contains("not the key of the certificate"));
-    assert!(refused("a.key", "a.key").contains("no certificate in it, but PRIVATE KEY"));
-    assert!(refused("a.pem", "a.pem").contains("no private key in it, but CERTIFICATE"));
+    assert!(refused("a.key", "a.key").contains("contains no certificate, only PRIVATE KEY"));
+    assert!(refused("a.pem", "a.pem").contains("contains no private key, only CERTIFICATE"));
 }
 
 #[test]

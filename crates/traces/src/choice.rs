@@ -1,4 +1,5 @@
-//! Which requests are traced: one in so many, and those whose askers want it, up to a bound: a trace costs more than its request.
+//! Decides which requests are traced: one in every `n`, plus those whose caller requests a trace. Requested traces are
+//! rate-limited, because a trace costs more than its request.
 
 use std::{
     sync::{
@@ -8,19 +9,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Most requests a second that are traced because their askers want it.
 const ASKED_FOR_PER_SECOND_MAX: u32 = 100;
 
 pub(crate) struct Choice {
     one_in: u32,
-    /// Requests since the last one that was chosen.
+    /// Counts requests for the one-in-`n` sampling.
     passed: AtomicU32,
-    /// Since when those asked for are counted, and how many there were.
+    /// The start of the current one-second window, and the number of traces that callers have requested in it.
     asked_for: Mutex<(Instant, u32)>,
 }
 
 impl Choice {
-    /// One in so many; 0 for none but those asked for.
+    /// Samples one in `one_in` requests. With 0, only traces that a caller requests are sampled.
     pub(crate) fn new(one_in: u32) -> Self {
         Choice { one_in, passed: AtomicU32::new(0), asked_for: Mutex::new((Instant::now(), 0)) }
     }

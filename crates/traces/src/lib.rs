@@ -1,8 +1,7 @@
-//! Traces of requests on their way to a collector, by OTLP over gRPC.
+//! Exports request traces to an OpenTelemetry collector with OTLP over gRPC.
 //!
-//! What is traced is made of spans with the target [`TRACE`](trace::TRACE); this crate chooses the requests
-//! (`Choice`), names their spans for other processes, and sends them away. What does not belong here: where spans
-//! begin and end, and logs.
+//! Other crates create spans with the target [`TRACE`](trace::TRACE). This crate samples requests (`Choice`),
+//! propagates the trace context between processes, and exports the spans.
 
 #![forbid(unsafe_code)]
 
@@ -22,21 +21,20 @@ use tracing::{Metadata, Span, Subscriber};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::{Layer, filter::filter_fn, registry::LookupSpan};
 
-/// Spans that wait for the collector; further ones are dropped.
+/// The maximum number of spans queued for export. Further spans are dropped.
 const SPANS_WAITING_MAX: usize = 8_192;
-/// Spans of one message to the collector.
 const SPANS_PER_EXPORT_MAX: usize = 512;
-/// Longest time for which a span waits for others.
+/// The maximum time for which a span is held back for batching.
 const EXPORT_EVERY: Duration = Duration::from_secs(1);
-/// Longest time in which the collector may take a message.
 const EXPORT_WITHIN: Duration = Duration::from_secs(5);
 
-/// Where traces go, and how many there are.
+/// The collector and the sampling rate for traces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceSettings {
     /// The collector, `http://host:port` or `https://host:port`.
     pub endpoint: String,
-    /// One request in so many is traced, beside those whose askers want it; 0 for these alone.
+    /// One in this many requests is traced, in addition to those whose caller requests a trace. 0 traces only the
+    /// latter.
     pub one_in: u32,
     /// The node's name.
     pub node: String,
@@ -44,40 +42,33 @@ pub struct TraceSettings {
     pub version: &'static str,
 }
 
-/// Why no traces are sent.
+/// An error in starting the trace exporter.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
-    /// The endpoint is refused.
-    #[error("traces cannot be sent to {endpoint:?}: {why}")]
-    Endpoint {
-        /// As it was set.
-        endpoint: String,
-        /// The library's sentence.
-        why: String,
-    },
-    /// No thread could be had for it.
-    #[error("traces cannot be sent: {0}")]
+    /// The exporter rejected the endpoint.
+    #[error("cannot export traces to {endpoint:?}: {why}")]
+    Endpoint { endpoint: String, why: String },
+    #[error("cannot start the trace exporter's thread: {0}")]
     Runtime(#[from] std::io::Error),
 }
 
-/// Sends spans away, for as long as this is held; then those that wait are sent.
+/// Keeps the span exporter running. Dropping it flushes the queued spans.
 pub struct Export {
     provider: SdkTracerProvider,
-    /// What talks to the collector runs here: it must not take time from what serves clients.
+    /// The exporter has its own runtime, so that it does not delay the tasks that serve clients.
     _runtime: tokio::runtime::Runtime,
 }
 
 impl Drop for Export {
     fn drop(&mut self) {
-        // A collector that is away is no reason to stay.
+        // An unreachable collector must not block shutdown.
         let _ = self.provider.shutdown_with_timeout(EXPORT_WITHIN);
     }
 }
 
-/// Traces requests from now on. The layer belongs into the process's subscriber.
+/// Starts tracing requests. The caller must add the returned layer to the process's `tracing` subscriber.
 ///
-/// # Errors
-/// See [`TraceError`]. A collector that is not there is no error: spans are dropped until it is.
+/// An unreachable collector is not an error: spans are dropped until it becomes reachable.
 pub fn start<S>(settings: &TraceSettings) -> Result<(impl Layer<S> + Send + Sync + use<S>, Export), TraceError>
 where
     S: Subscriber + for<'span> LookupSpan<'span> + Send + Sync,
@@ -103,7 +94,7 @@ where
     ];
     let provider = SdkTracerProvider::builder()
         .with_span_processor(BatchSpanProcessor::builder(exporter).with_batch_config(batches).build())
-        // Spans are made only for requests that were chosen before.
+        // Spans are created only for requests that have already been sampled.
         .with_sampler(Sampler::AlwaysOn)
         .with_resource(Resource::builder_empty().with_service_name("rollcall").with_attributes(attributes).build())
         .build();
@@ -120,7 +111,7 @@ fn is_trace(metadata: &Metadata<'_>) -> bool {
     metadata.target() == trace::TRACE
 }
 
-/// Chooses requests, and speaks of spans as W3C Trace Context does.
+/// Samples requests and propagates spans in the W3C Trace Context format.
 struct Tracer(Choice);
 
 impl trace::Tracer for Tracer {
@@ -131,7 +122,7 @@ impl trace::Tracer for Tracer {
 
     fn continues(&self, span: &Span, traceparent: &str) {
         if let Some(asker) = traceparent::read(traceparent) {
-            // An error means that the span is none.
+            // This fails only if the span is disabled.
             let _ = span.set_parent(opentelemetry::Context::new().with_remote_span_context(asker));
         }
     }

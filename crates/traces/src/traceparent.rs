@@ -1,13 +1,14 @@
-//! The header `traceparent` (W3C Trace Context, section 3.2): `version-trace-parent-flags`, all in hexadecimal digits.
+//! Parses and formats the `traceparent` header (W3C Trace Context, section 3.2): `version-trace-parent-flags` in
+//! hexadecimal.
 
 use opentelemetry::trace::{SpanContext, SpanId, TraceFlags, TraceId, TraceState};
 
-/// The asker's span, or nothing where that is not as it should be.
+/// Returns the caller's span context, or `None` if the header is invalid.
 pub(crate) fn read(header: &str) -> Option<SpanContext> {
     let mut parts = header.trim().split('-');
     let (version, trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
     let lengths = [version.len(), trace.len(), span.len(), flags.len()];
-    // Later versions may add parts; this one has none.
+    // Later versions may append fields, but version 00 must have exactly four.
     let is_known = version != "ff" && (version != "00" || parts.next().is_none());
     let is_lower_hex = |part: &str| part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     if lengths != [2, 32, 16, 2] || !is_known || ![version, trace, span, flags].into_iter().all(is_lower_hex) {
@@ -19,7 +20,7 @@ pub(crate) fn read(header: &str) -> Option<SpanContext> {
     context.is_valid().then_some(context)
 }
 
-/// The header that names a span.
+/// Returns the header value for a span, or `None` if the span context is invalid.
 pub(crate) fn write(span: &SpanContext) -> Option<String> {
     span.is_valid().then(|| format!("00-{}-{}-{:02x}", span.trace_id(), span.span_id(), span.trace_flags().to_u8()))
 }

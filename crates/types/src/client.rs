@@ -1,37 +1,31 @@
-//! Client ids, the slice each belongs to, and what a CONNECT says of its protocol.
+//! Client ids, their mapping to partitions, and MQTT protocol versions.
 
 use crate::PartitionId;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use std::{borrow::Borrow, fmt};
 
-/// The longest client id MQTT can carry: a two-byte length (MQTT 5.0, 1.5.4).
+/// The maximum length of a client id, set by MQTT's two-byte length prefix (MQTT 5.0, 1.5.4).
 pub const CLIENT_ID_BYTES_MAX: usize = 65_535;
 
-/// A valid MQTT client id: 1 to 65 535 bytes of UTF-8 without U+0000. Cheap to clone. Ids of up to 23
-/// bytes, which are most, lie in place: a look-up among millions of them compares without following a pointer each time.
+/// A valid MQTT client id: 1 to 65,535 bytes of UTF-8 without U+0000. Cloning is cheap. Ids of up to 23 bytes, the
+/// common case, are stored inline, so lookups compare them without following a pointer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClientId(SmolStr);
 
-/// Why a text is no client id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientIdError {
-    /// No byte at all.
     #[error("the client id is empty")]
     Empty,
-    /// More than [`CLIENT_ID_BYTES_MAX`].
     #[error("the client id is longer than 65535 bytes")]
     TooLong,
-    /// MQTT-1.5.4-2 forbids it in any string.
+    /// MQTT-1.5.4-2 forbids U+0000 in any string.
     #[error("the client id contains the null character U+0000")]
     Null,
 }
 
 impl ClientId {
-    /// Checks and wraps.
-    ///
-    /// # Errors
-    /// When the text is empty, too long or contains U+0000.
+    /// Validates a client id. Fails if the text is empty, is too long or contains U+0000.
     pub fn new(text: &str) -> Result<Self, ClientIdError> {
         if text.is_empty() {
             return Err(ClientIdError::Empty);
@@ -45,7 +39,6 @@ impl ClientId {
         Ok(ClientId(SmolStr::new(text)))
     }
 
-    /// The text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -70,8 +63,8 @@ impl fmt::Debug for ClientId {
     }
 }
 
-/// The partition of a client id in a cluster of `partitions` partitions. Part of the stored format: it never changes
-/// for a cluster (XXH3-64 of the bytes, scaled to the range by multiplication).
+/// Returns the partition of a client id: the XXH3-64 hash of its bytes, scaled to `partitions` by multiplication.
+/// Stored data depends on this mapping, so it must never change.
 #[must_use]
 pub fn partition_of(client_id: &str, partitions: u16) -> PartitionId {
     let hash = xxhash_rust::xxh3::xxh3_64(client_id.as_bytes());
@@ -79,7 +72,7 @@ pub fn partition_of(client_id: &str, partitions: u16) -> PartitionId {
     PartitionId(u16::try_from(scaled).unwrap_or(0))
 }
 
-/// The version a client speaks, with the number its CONNECT carries.
+/// The MQTT protocol version of a client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum Protocol {
     /// MQTT 3.1 (`MQIsdp`, level 3).
@@ -91,7 +84,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// The protocol level of CONNECT: 3, 4 or 5.
+    /// Returns the protocol level in the CONNECT packet: 3, 4 or 5.
     #[must_use]
     pub fn level(self) -> u8 {
         match self {

@@ -1,14 +1,14 @@
-//! Where members of a shared subscription are, as one node sees it.
+//! The destinations to which a node can route a message of a shared subscription.
 
 use crate::{InboxGroup, NodeId};
 
-/// A node or an inbox group with members of a shared group.
+/// A node or an inbox group that has members of a shared subscription.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Home {
-    /// The node that looks.
+    /// This node.
     Here,
-    /// Another one.
+    /// Another node.
     Peer(NodeId),
-    /// Persistent sessions, wherever they are connected.
+    /// The persistent sessions of an inbox group, regardless of the nodes they are connected to.
     Inboxes(InboxGroup),
 }

@@ -1,4 +1,4 @@
-//! Identifiers and positions. Plain numbers with a name, so that one cannot be passed for another.
+//! Identifiers and log positions. Each is a distinct type, so that they cannot be mixed up.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -18,19 +18,22 @@ macro_rules! number {
 }
 
 number! {
-    /// The number of a node in Raft, handed out at join and stored in its data directory. Starts at 1.
+    /// A node's Raft id. The cluster assigns it when the node joins, and the node stores it in its data directory.
+    /// Starts at 1.
     NodeId(u64)
 }
 number! {
-    /// Handed out by the cluster group at each start of a node's serving term; grows per node. Starts at 1.
+    /// The number that the cluster group assigns to a node each time it registers to serve clients. Starts at 1 and
+    /// increases per node.
     Incarnation(u64)
 }
 number! {
-    /// A slice of the client-id space. 0-based; the number of partitions is fixed per cluster.
+    /// A shard of the client id space, numbered from 0. The number of partitions is fixed per cluster.
     PartitionId(u16)
 }
 number! {
-    /// The fencing token of a claim: one step per claim of its partition's counter, below 2^53.
+    /// The fencing token of a claim. It comes from a per-partition counter that increases by one with each claim, and
+    /// is below 2^53.
     Epoch(u64)
 }
 number! {
@@ -38,74 +41,74 @@ number! {
     LogIndex(u64)
 }
 number! {
-    /// The number of an operation of one incarnation on one partition; consecutive from 1.
+    /// The sequence number of an operation that one incarnation submits to one partition. Consecutive, starting at 1.
     OperationNumber(u64)
 }
 
 number! {
-    /// A group of inboxes. Group *i* lives and moves with partition *i*.
+    /// A Raft group that stores inboxes. The replicas of inbox group *i* are on the same nodes as those of partition
+    /// *i*.
     InboxGroup(u16)
 }
 
 impl InboxGroup {
-    /// Most groups of a cluster. A message is written once to each group that wants it.
+    /// The maximum number of inbox groups in a cluster. A message is written once to each group that has a matching
+    /// subscription.
     pub const COUNT_MAX: u16 = 16;
 
-    /// The groups of a cluster with so many partitions.
+    /// Returns all inbox groups of a cluster with the given number of partitions.
     pub fn all(partitions: u16) -> impl Iterator<Item = InboxGroup> {
         (0..partitions.min(Self::COUNT_MAX)).map(InboxGroup)
     }
 
-    /// The group that has the inboxes of a partition's clients.
+    /// Returns the group that stores the inboxes of a partition's clients.
     #[must_use]
     pub fn of(partition: PartitionId) -> InboxGroup {
         InboxGroup(partition.0 % Self::COUNT_MAX)
     }
 
-    /// The partition whose nodes hold its replicas.
+    /// Returns the partition whose nodes hold this group's replicas.
     #[must_use]
     pub fn placed_with(self) -> PartitionId {
         PartitionId(self.0)
     }
 }
 
-/// One Raft group: the cluster group, the group of a partition, or an inbox group.
+/// Identifies a Raft group: the cluster group, a partition's group, or an inbox group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct GroupId(pub u32);
 
 impl GroupId {
-    /// Members, placement, accounts, policies and limits.
+    /// The metadata group, which stores members, placement, users, policies and limits.
     pub const CLUSTER: GroupId = GroupId(0);
 
-    /// The group of a partition.
     #[must_use]
     pub fn partition(partition: PartitionId) -> GroupId {
         GroupId(u32::from(partition.0) + 1)
     }
 
-    /// Beyond the ids of all partitions.
+    /// Inbox group ids start above the ids of all partitions.
     const FIRST_OF_INBOXES: u32 = 100_000;
 
-    /// The id of an inbox group.
     #[must_use]
     pub fn inboxes(group: InboxGroup) -> GroupId {
         GroupId(Self::FIRST_OF_INBOXES + u32::from(group.0))
     }
 
-    /// The inbox group that this is; `None` for any other.
+    /// Returns the inbox group with this id, or `None` for other kinds of group.
     #[must_use]
     pub fn as_inboxes(self) -> Option<InboxGroup> {
         let number = u16::try_from(self.0.checked_sub(Self::FIRST_OF_INBOXES)?).ok()?;
         (number < InboxGroup::COUNT_MAX).then_some(InboxGroup(number))
     }
 
-    /// The partition whose nodes hold this group's replicas; `None` for the cluster group.
+    /// Returns the partition whose nodes hold this group's replicas, or `None` for the cluster group.
     #[must_use]
     pub fn placed_with(self) -> Option<PartitionId> {
         self.as_partition().or_else(|| self.as_inboxes().map(InboxGroup::placed_with))
     }
 
-    /// The partition of this group; `None` for any other.
+    /// Returns the partition with this id, or `None` for other kinds of group.
     #[must_use]
     pub fn as_partition(self) -> Option<PartitionId> {
         self.0.checked_sub(1).and_then(|p| u16::try_from(p).ok()).map(PartitionId)
@@ -132,12 +135,11 @@ impl fmt::Display for NodeName {
     }
 }
 
-/// Who holds a claim: a node in one of its incarnations.
+/// The node and incarnation that hold a claim.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Owner {
-    /// The node.
     pub node: NodeId,
-    /// Its incarnation at the time of the claim.
+    /// The node's incarnation at the time of the claim.
     pub incarnation: Incarnation,
 }
 
@@ -147,17 +149,17 @@ impl fmt::Display for Owner {
     }
 }
 
-/// The place of a transition in its partition's feed: log index, then ordinal within that log entry.
+/// The position of a state transition in its partition's feed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct FeedPosition {
-    /// Index of the log entry that made the transition.
+    /// The index of the log entry that caused the transition.
     pub index: LogIndex,
-    /// 0-based place among the transitions of that entry.
+    /// The 0-based position among the transitions of that entry.
     pub ordinal: u32,
 }
 
 impl FeedPosition {
-    /// Behind every transition of this log entry, and before those of the next.
+    /// Returns the position after all transitions of this log entry and before those of the next.
     #[must_use]
     pub const fn behind(index: LogIndex) -> FeedPosition {
         FeedPosition { index, ordinal: u32::MAX }
@@ -170,7 +172,7 @@ impl fmt::Display for FeedPosition {
     }
 }
 
-/// One backup, by a number drawn when it was taken.
+/// The random id that a backup gets when it is created.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct BackupId(pub [u8; 16]);
 

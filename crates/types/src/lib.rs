@@ -1,8 +1,7 @@
-//! The words of Rollcall: identifiers, positions, times and the facts of a connection.
+//! Basic types shared across Rollcall: identifiers, log positions, times, messages and connection attributes.
 //!
-//! What belongs here: a word that at least two rule crates use, and the validation that makes a value of it. What
-//! does not: logic, I/O, clocks, randomness. Stored and sent forms derive `serde`; enums that are stored only ever
-//! grow at their end, since the encoding numbers their variants.
+//! A type and its validation belong here if at least two state machine crates use it. This crate has no I/O, clocks or
+//! randomness. Add variants to stored enums only at the end, because the encoding identifies variants by position.
 
 #![forbid(unsafe_code)]
 

@@ -1,8 +1,8 @@
-//! What happens to a message for a session whose queue is full.
+//! The policy for a message whose target session has a full queue.
 
 use serde::{Deserialize, Serialize};
 
-/// The value of `limits.queue_full`. Stored: add variants only at the end.
+/// The value of `limits.queue_full`. This enum is stored, so add variants only at the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueuePolicy {

@@ -1,32 +1,33 @@
-//! Real time beside cluster time. The rules use a time that no jump of a wall clock moves; people read what their own
-//! clocks say.
+//! Converts cluster time to wall-clock time. State machines use cluster time, which is unaffected by clock jumps; users
+//! are shown wall-clock time.
 
 use crate::ClusterTime;
 use serde::{Deserialize, Serialize};
 
-/// Most notes that are kept. Earlier times use the oldest one.
+/// The maximum number of stored offsets. Earlier times use the oldest remaining offset.
 const NOTES_MAX: usize = 64;
 
-/// How far real time is ahead of cluster time, from which cluster time on. Replicated, so that all nodes agree.
+/// The history of offsets from cluster time to wall-clock time, each with the cluster time at which it took effect. It
+/// is replicated, so all nodes convert times identically.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct RealTime {
     notes: Vec<(ClusterTime, i64)>,
 }
 
 impl RealTime {
-    /// Whether nothing was ever noted: both times count as the same.
+    /// Returns true if no offset has been recorded. Wall-clock time then equals cluster time.
     #[must_use]
     pub fn is_unused(&self) -> bool {
         self.notes.is_empty()
     }
 
-    /// How many milliseconds it is ahead at present.
+    /// Returns how far wall-clock time is currently ahead of cluster time.
     #[must_use]
     pub fn ahead_ms(&self) -> i64 {
         self.notes.last().map_or(0, |(_, ahead_ms)| *ahead_ms)
     }
 
-    /// From this cluster time on it is so far ahead.
+    /// Records that wall-clock time is `ahead_ms` ahead of cluster time, starting at `from`.
     pub fn note(&mut self, from: ClusterTime, ahead_ms: i64) {
         if !self.is_unused() && ahead_ms == self.ahead_ms() {
             return;
@@ -39,7 +40,7 @@ impl RealTime {
         }
     }
 
-    /// What clocks said at this cluster time, in milliseconds since 1970.
+    /// Converts a cluster time to wall-clock time in milliseconds since the Unix epoch.
     #[must_use]
     pub fn at(&self, time: ClusterTime) -> ClusterTime {
         let later = self.notes.partition_point(|(from, _)| *from <= time);

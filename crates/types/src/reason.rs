@@ -1,40 +1,40 @@
-//! Why a connection ended.
+//! The reasons for which a connection ends.
 
 use serde::{Deserialize, Serialize};
 
-/// The reason of a connection's end, as events and the rich answer name it.
+/// The reason why a connection ended, as reported in events and detailed status responses.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum DisconnectReason {
-    /// DISCONNECT with reason 0x00: the will is discarded.
+    /// The client sent DISCONNECT with reason 0x00, which discards its will.
     Normal,
-    /// A newer claim of the same client id displaced it.
+    /// A newer connection with the same client id took over.
     Takeovered,
-    /// An operator ended it.
+    /// An operator closed the connection.
     Kicked,
-    /// A newer connection asked for a clean start of the same client id.
+    /// A newer connection with the same client id requested a clean start.
     Discarded,
-    /// No packet within 1.5 times the keep-alive.
+    /// The client sent no packet within 1.5 times the keep-alive interval.
     KeepaliveTimeout,
     /// The network connection ended without DISCONNECT.
     ConnectionLost,
-    /// The client broke the protocol.
+    /// The client violated the protocol.
     ProtocolError,
-    /// A permission was missing or withdrawn.
+    /// A permission was missing or was revoked.
     NotAuthorized,
-    /// The credentials' time ran out.
+    /// The client's credentials expired.
     AuthenticationExpired,
-    /// A limit was passed.
+    /// The client exceeded a limit.
     QuotaExceeded,
-    /// The node drained.
+    /// The node was drained.
     ServerShutdown,
-    /// The node died, or its lease ran out.
+    /// The node crashed, or its lease expired.
     NodeLost,
-    /// DISCONNECT with reason 0x04: the client asked for its will.
+    /// The client sent DISCONNECT with reason 0x04, which requests that its will be published.
     NormalWithWill,
 }
 
 impl DisconnectReason {
-    /// The stable name used in events, metrics and JSON.
+    /// Returns the stable name used in events, metrics and JSON.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -53,13 +53,13 @@ impl DisconnectReason {
         }
     }
 
-    /// Whether the client said so itself, by DISCONNECT.
+    /// Returns true if the client ended the connection with a DISCONNECT packet.
     #[must_use]
     pub fn is_said_by_client(self) -> bool {
         matches!(self, DisconnectReason::Normal | DisconnectReason::NormalWithWill)
     }
 
-    /// Whether this ending owes the connection's will: every ending but a clean DISCONNECT 0x00 (MQTT-3.1.2-8).
+    /// Returns true if the will must be published, which applies to every reason except DISCONNECT 0x00 (MQTT-3.1.2-8).
     #[must_use]
     pub fn owes_will(self) -> bool {
         self != DisconnectReason::Normal

@@ -1,39 +1,37 @@
-//! Time as numbers. The rules read no clock: both kinds arrive as arguments.
+//! Timestamp types. State machines never read a clock; they receive these values as arguments.
 
 use serde::{Deserialize, Serialize};
 
-/// Cluster time in milliseconds since the Unix epoch: carried inside replicated commands, never running backwards.
-/// It advances with the leader's monotonic clock, so that a jump of a wall clock expires nothing.
+/// Cluster time in milliseconds since the Unix epoch. It is included in replicated commands and never decreases. It
+/// advances with the leader's monotonic clock, so a wall-clock jump does not cause anything to expire.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterTime(pub u64);
 
 impl ClusterTime {
-    /// This time plus `ms` milliseconds.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> ClusterTime {
         ClusterTime(self.0.saturating_add(ms))
     }
 
-    /// Milliseconds since `earlier`; 0 when that lies ahead.
+    /// Returns the milliseconds since `earlier`, or 0 if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: ClusterTime) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// Milliseconds of this machine's boot clock, which also counts while the machine is suspended
-/// (`CLOCK_BOOTTIME`). Comparable on one machine only.
+/// Milliseconds on this machine's boot clock (`CLOCK_BOOTTIME`), which keeps running while the machine is suspended.
+/// Values from different machines cannot be compared.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct BootTime(pub u64);
 
 impl BootTime {
-    /// This time plus `ms` milliseconds.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> BootTime {
         BootTime(self.0.saturating_add(ms))
     }
 
-    /// Milliseconds since `earlier`; 0 when that lies ahead.
+    /// Returns the milliseconds since `earlier`, or 0 if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: BootTime) -> u64 {
         self.0.saturating_sub(earlier.0)

@@ -1,14 +1,13 @@
-//! The grammar of topic names and topic filters (MQTT 5.0, 4.7 and 4.8.2; MQTT 3.1.1, 4.7).
+//! Validates the syntax of topic names and topic filters (MQTT 5.0, 4.7 and 4.8.2; MQTT 3.1.1, 4.7).
 //!
-//! What does not belong here: matching (that is `routing`), limits that an operator sets, permissions.
+//! Topic matching is in the `filters` crate.
 
-/// The longest topic name or filter MQTT can carry: a two-byte length (MQTT-1.5.4, MQTT-4.7.3-3).
+/// The maximum length of a topic name or filter, set by MQTT's two-byte length prefix (MQTT-1.5.4, MQTT-4.7.3-3).
 pub const TOPIC_BYTES_MAX: usize = 65_535;
 
-/// What a shared subscription's filter begins with (MQTT 5.0, 4.8.2).
+/// The prefix of a shared subscription's filter (MQTT 5.0, 4.8.2).
 pub const SHARE_PREFIX: &str = "$share/";
 
-/// Why a text is no topic name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicNameError {
     /// MQTT-4.7.3-1: at least one character.
@@ -25,7 +24,6 @@ pub enum TopicNameError {
     Wildcard,
 }
 
-/// Why a text is no topic filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicFilterError {
     /// MQTT-4.7.3-1: at least one character.
@@ -41,26 +39,23 @@ pub enum TopicFilterError {
     #[error("the wildcard # is not at the end of the topic filter")]
     HashNotLast,
     /// MQTT-4.7.1-1: `#` must stand alone or follow a `/`.
-    #[error("the wildcard # shares its level with other characters")]
+    #[error("the wildcard # must occupy an entire topic level")]
     HashNotAlone,
     /// MQTT-4.7.1-2: `+` must occupy an entire level.
-    #[error("the wildcard + shares its level with other characters")]
+    #[error("the wildcard + must occupy an entire topic level")]
     PlusNotAlone,
     /// MQTT-4.8.2-1: `$share/` needs a name of at least one character.
     #[error("the name of the shared subscription is empty")]
     ShareNameEmpty,
-    /// MQTT-4.8.2-2: the name must not contain a wildcard, and a `/` and a filter follow it.
+    /// MQTT-4.8.2-2: the share name must not contain a wildcard.
     #[error("the name of the shared subscription contains a wildcard")]
     ShareNameWildcard,
-    /// MQTT-4.8.2-2: the name is followed by `/` and a topic filter.
+    /// MQTT-4.8.2-2: the share name must be followed by `/` and a topic filter.
     #[error("the shared subscription has no topic filter")]
     ShareFilterMissing,
 }
 
-/// Checks a topic name of a PUBLISH or a will.
-///
-/// # Errors
-/// When it is empty, too long, or contains U+0000 or a wildcard.
+/// Validates the topic name of a PUBLISH or a will.
 pub fn check_topic_name(name: &str) -> Result<(), TopicNameError> {
     if name.is_empty() {
         return Err(TopicNameError::Empty);
@@ -78,10 +73,7 @@ pub fn check_topic_name(name: &str) -> Result<(), TopicNameError> {
     Ok(())
 }
 
-/// Checks a topic filter of a SUBSCRIBE or UNSUBSCRIBE, shared ones (`$share/name/filter`) included.
-///
-/// # Errors
-/// When it is no topic filter by the standard's grammar.
+/// Validates the topic filter of a SUBSCRIBE or UNSUBSCRIBE, including shared filters (`$share/name/filter`).
 pub fn check_topic_filter(filter: &str) -> Result<(), TopicFilterError> {
     if filter.is_empty() {
         return Err(TopicFilterError::Empty);
@@ -111,13 +103,13 @@ pub fn check_topic_filter(filter: &str) -> Result<(), TopicFilterError> {
     }
 }
 
-/// Splits `$share/name/filter` into name and filter; `None` for a filter that is not shared.
+/// Splits `$share/name/filter` into the share name and the filter. Returns `None` if the filter is not shared.
 #[must_use]
 pub fn split_shared(filter: &str) -> Option<(&str, &str)> {
     filter.strip_prefix(SHARE_PREFIX)?.split_once('/')
 }
 
-/// The number of levels of a topic name or filter: one more than its slashes.
+/// Returns the number of levels in a topic name or filter.
 #[must_use]
 pub fn topic_levels(topic: &str) -> usize {
     topic.bytes().filter(|byte| *byte == b'/').count() + 1

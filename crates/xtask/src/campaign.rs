@@ -1,7 +1,7 @@
-//! `cargo xtask campaign`: everything that finds faults, one part after the other, for as long as one likes.
+//! `cargo xtask campaign`: runs all bug-finding tools in sequence, for a chosen time.
 //!
-//! Each part is a command of this tool, with what it says in a file. One that fails stops no other. The report is written anew
-//! after each part, so that it is there when somebody ends the campaign.
+//! Each part is an xtask subcommand whose output goes to a log file. A failing part does not stop the others. The
+//! report is rewritten after each part, so it is available even if the campaign is interrupted.
 
 use crate::step;
 use std::fmt::Write as _;
@@ -11,16 +11,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-/// Where the report and what the parts said lie.
+/// Each campaign writes its report and logs to a subdirectory of this directory.
 const FOLDER: &str = "target/campaign";
-/// How many of its last lines the report shows of a part that failed.
+/// Number of final log lines that the report shows for a failed part.
 const LAST_LINES: usize = 30;
 
-/// From the seeds of one second to those of the next.
+/// A round's first seed is the Unix time in seconds times this factor, so the seed ranges of rounds do not overlap.
 const SEEDS_APART: u64 = 1_000_000;
 
-/// The parts of a round: a name, and the command with its arguments. What draws by chance draws anew each time; `SEED` stands for
-/// the first of seeds that no round had before.
+/// The name and the xtask arguments of each part of a round. Randomized parts use new seeds in each round; `SEED` is
+/// replaced with the round's first seed.
 const PARTS: [(&str, &[&str]); 16] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
@@ -49,11 +49,11 @@ struct Ended {
     said: PathBuf,
 }
 
-/// Runs rounds until `at_least` has passed, at least one. `only` names the parts; all when it is empty.
+/// Runs one round, and more until `at_least` has elapsed. `only` selects parts by name; if it is empty, all parts run.
 pub(crate) fn run(at_least: Duration, only: &[String]) -> ExitCode {
     let parts: Vec<_> = PARTS.iter().filter(|(name, _)| only.is_empty() || only.iter().any(|o| o == name)).collect();
     if parts.len() < only.len() || parts.is_empty() {
-        eprintln!("xtask: a campaign has the parts {}", PARTS.map(|(name, _)| name).join(", "));
+        eprintln!("xtask: unknown campaign part; the valid parts are {}", PARTS.map(|(name, _)| name).join(", "));
         return ExitCode::from(2);
     }
     match rounds(at_least, &parts) {
@@ -71,7 +71,7 @@ fn rounds(at_least: Duration, parts: &[&(&'static str, &[&str])]) -> io::Result<
     let folder = Path::new(FOLDER).join(crate::plan::new_seed().to_string());
     std::fs::create_dir_all(&folder)?;
     let report = folder.join("report.md");
-    println!("xtask: the campaign's report is {}", report.display());
+    println!("xtask: writing the campaign report to {}", report.display());
     let mut ended = Vec::new();
     for round in 1.. {
         let seed = crate::plan::new_seed().saturating_mul(SEEDS_APART).to_string();
@@ -94,7 +94,7 @@ fn one(round: u32, name: &'static str, arguments: &[&str], folder: &Path) -> io:
     let said = folder.join(format!("{round}-{name}.log"));
     let file = File::create(&said)?;
     let began = Instant::now();
-    // This program itself may be built anew meanwhile, by a part of its own.
+    // Look up the binary by name: an earlier part may have rebuilt and replaced the running executable.
     let status = Command::new(step::beside_this("rollcall-xtask"))
         .args(arguments)
         .stdin(Stdio::null())
@@ -105,7 +105,7 @@ fn one(round: u32, name: &'static str, arguments: &[&str], folder: &Path) -> io:
     Ok(Ended { round, name, command, passed: status.success(), time: began.elapsed(), said })
 }
 
-/// The report: one line for each part, then the last words of those that failed.
+/// Renders the Markdown report: one table row per part, then the end of each failed part's log.
 fn told(ended: &[Ended]) -> String {
     let failed: Vec<&Ended> = ended.iter().filter(|part| !part.passed).collect();
     let mut text = format!("# Campaign\n\n{} parts, {} failed.\n\n", ended.len(), failed.len());
@@ -130,7 +130,7 @@ fn told(ended: &[Ended]) -> String {
     text
 }
 
-/// The last lines with words in them.
+/// Returns the last `count` non-blank lines of the file.
 fn last_lines(file: &Path, count: usize) -> String {
     let text = String::from_utf8_lossy(&std::fs::read(file).unwrap_or_default()).into_owned();
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();

@@ -1,7 +1,7 @@
-//! Everything that a command has started, and the end of it.
+//! Finds and terminates all processes that a command has started.
 //!
-//! A group of processes would not do: programs that drills start make groups of their own, and a step in a group of its own
-//! would not hear of Ctrl-C. So a command carries a mark in its environment, which all that comes of it inherits.
+//! A process group would not work: programs started by drills create their own groups, and a step in its own group
+//! would not receive Ctrl-C. Instead the command gets a marker environment variable, which all its descendants inherit.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,18 +9,18 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-/// Time to take away what was built, such as network namespaces, between the request to end and the end by force.
+/// Time between SIGTERM and SIGKILL, in which processes can clean up resources such as network namespaces.
 const GRACE: Duration = Duration::from_secs(20);
-/// How often the end by force is tried: a process may start another one meanwhile.
+/// SIGKILL is sent repeatedly, because a process may start another one in the meantime.
 const FORCED_AT_MOST: u32 = 10;
 
-/// A command and all that came of it.
+/// A command's process and all its descendants.
 pub(crate) struct Descendants {
     mark: String,
 }
 
 impl Descendants {
-    /// Marks a command that is not started yet.
+    /// Adds a unique marker variable to the environment of a command that has not been started yet.
     pub(crate) fn of(command: &mut Command) -> Self {
         static MARKS: AtomicU32 = AtomicU32::new(0);
         let mark = format!("XTASK_RUN_{}_{}=", std::process::id(), MARKS.fetch_add(1, Ordering::Relaxed));
@@ -28,7 +28,7 @@ impl Descendants {
         Descendants { mark }
     }
 
-    /// The folders in `/proc` of those who live.
+    /// Returns the `/proc` directories of the marked processes that are still running.
     pub(crate) fn living(&self) -> Vec<PathBuf> {
         let is_marked = |folder: &PathBuf| {
             let environment = std::fs::read(folder.join("environ")).unwrap_or_default();
@@ -38,7 +38,8 @@ impl Descendants {
         all.filter(is_marked).collect()
     }
 
-    /// Ends them all. `ended` says when the command itself has ended.
+    /// Terminates all marked processes, first with SIGTERM and then with SIGKILL. `ended` signals that the command has
+    /// exited.
     pub(crate) fn end<T>(&self, ended: &Receiver<T>) {
         self.signal("TERM");
         drop(ended.recv_timeout(GRACE));
@@ -49,14 +50,14 @@ impl Descendants {
         }
     }
 
-    /// Whether there was anybody.
+    /// Sends the signal to all marked processes. Returns false if none was running.
     fn signal(&self, signal: &str) -> bool {
         let living = self.living();
-        // The shell's own `kill`: the program of that name is not everywhere.
+        // Use the shell builtin, because the `kill` binary is not installed everywhere.
         let mut kill = Command::new("sh");
         kill.args(["-c", "kill -s \"$@\" 2>/dev/null", "kill", signal]);
         kill.args(living.iter().filter_map(|folder| folder.file_name()));
-        // One that has ended meanwhile needs no signal.
+        // The exit code is ignored: a process may have exited since it was listed.
         !living.is_empty() && kill.status().is_ok()
     }
 }

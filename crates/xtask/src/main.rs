@@ -1,13 +1,8 @@
-//! The workspace's own tool: `cargo xtask verify` proves a change and never writes; `cargo xtask fix` repairs what can
-//! be repaired by rote; `cargo xtask ci` is what `.ci/run` calls; `cargo xtask cluster` runs the process clusters,
-//! `cargo xtask chaos` the same under faults, `cargo xtask upgrade` with the program of an earlier release; `cargo xtask chart`, `kubernetes` and `containers` what is deployed;
-//! `cargo xtask console` the console in a browser, and `cargo xtask openapi` a node what its management API says of itself;
-//! `cargo xtask suites` runs third-party MQTT suites; `cargo xtask simulate` and `cargo xtask raft-simulate` run many seeds of
-//! the simulated rules and of the simulated raft crate; `cargo xtask properties` draws new cases for the property tests, and
-//! `cargo xtask fuzz` tries malformed input; `cargo xtask model` checks real nodes against a reference model;
-//! `cargo xtask campaign` runs all of these, one after the other, and writes a report.
+//! `cargo xtask`: the workspace's task runner. `verify` checks a change without modifying the work tree, `fix` applies
+//! automatic fixes, and `ci` is what `.ci/run` calls. The other subcommands run cluster scenarios, chaos tests,
+//! simulations, fuzzers and deployment drills; `cargo xtask --help` lists them.
 //!
-//! What does not belong here: a rule of the project. Those are tests; this only says in which order things run.
+//! This crate only decides what runs and in which order. Project rules are enforced by tests, not here.
 
 #![forbid(unsafe_code)]
 
@@ -25,7 +20,7 @@ use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 use step::Step;
 
-/// The workspace's own tool.
+/// Run the workspace's checks, tests and drills.
 #[derive(Parser)]
 #[command(name = "cargo xtask", about)]
 struct Arguments {
@@ -35,182 +30,187 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Prove a change: format, lints, pages, dependencies, build, tests. Writes nothing but `target/`.
+    /// Check a change: formatting, lints, documentation, dependencies, build and tests. Writes only to `target/`.
     Verify {
-        /// Run only the steps whose name starts so.
+        /// Run only the steps whose name starts with this prefix.
         #[arg(long)]
         only: Option<String>,
-        /// Build and lint all, but run only the tests of this folder and of the architecture: `crates/broker`.
+        /// Build and lint everything, but run only the architecture tests and the tests of this crate, such as
+        /// `crates/broker`.
         #[arg(long = "crate", value_name = "FOLDER", value_parser = crate_folder)]
         folder: Option<String>,
-        /// Show where the time goes: of each package while it builds, and of the slowest tests.
+        /// Report the build time of each package and the slowest tests.
         #[arg(long)]
         timings: bool,
     },
-    /// Repair what can be repaired by rote: format, lints, transcripts, generated pages.
+    /// Apply automatic fixes: formatting, lints, transcripts and generated pages.
     Fix {
-        /// Run only the steps whose name starts so.
+        /// Run only the steps whose name starts with this prefix.
         #[arg(long)]
         only: Option<String>,
     },
-    /// What `.ci/run` calls: the steps of `verify` and the short run of chaos, with the time of each before the tests
-    /// begin.
+    /// Run the CI pipeline (called by `.ci/run`): the steps of `verify`, a short chaos run, and the chart, console and
+    /// OpenAPI drills. Prints each step's duration before the tests start.
     Ci,
-    /// Run everything that finds faults, one part after the other: the proof, all cells of chaos, deliberate faults, new seeds,
-    /// malformed input, drills, long loads. A part that fails stops no other; `target/campaign/report.md` tells of all.
+    /// Run all bug-finding tools in sequence: `verify`, simulations with new seeds, fuzzing, chaos cells, mutants,
+    /// drills and long load tests. Continues after a failure, and writes `report.md` to a new directory in
+    /// `target/campaign/`.
     Campaign {
-        /// Begin new rounds with new seeds until so many minutes have passed; one round takes about two hours.
+        /// Start more rounds with new seeds until this many minutes have passed. One round takes about two hours.
         #[arg(long, default_value_t = 0)]
         minutes: u64,
-        /// Only these parts, separated by commas.
+        /// Run only these parts (comma-separated).
         #[arg(long, value_delimiter = ',')]
         only: Vec<String>,
     },
-    /// Run whole members under faults that seeds decide, `tests/simulation`.
+    /// Simulate a cluster under faults generated from seeds (`tests/simulation`).
     Simulate {
-        /// How many seeds.
+        /// Number of seeds to run.
         #[arg(long, default_value_t = 2000)]
         seeds: u64,
-        /// The first of them.
+        /// The first seed.
         #[arg(long, default_value_t = 0)]
         first: u64,
-        /// Run this seed alone, with everything that happens in it.
+        /// Run only this seed and print its full trace.
         #[arg(long, conflicts_with_all = ["seeds", "first"])]
         seed: Option<u64>,
     },
-    /// Run seeds of faults in the simulation of the raft crate, `tests/simulation`.
+    /// Simulate the raft crate under faults generated from seeds (`tests/simulation`).
     RaftSimulate {
-        /// How many seeds.
+        /// Number of seeds to run.
         #[arg(long, default_value_t = 1000)]
         seeds: u64,
-        /// The first of them.
+        /// The first seed.
         #[arg(long, default_value_t = 0)]
         first: u64,
-        /// Run this seed alone, to see a failure again.
+        /// Run only this seed, to reproduce a failure.
         #[arg(long, conflicts_with_all = ["seeds", "first"])]
         seed: Option<u64>,
     },
     /// Run generated client and operator operations on three nodes, and check every message against a reference model.
     Model {
-        /// How many seeds.
+        /// Number of seeds to run.
         #[arg(long, default_value_t = 20)]
         seeds: u64,
-        /// The first of them; a new one each time by default.
+        /// The first seed; a new one for each run by default.
         #[arg(long)]
         first: Option<u64>,
         /// Run only this seed, to reproduce a failure.
         #[arg(long, conflicts_with_all = ["seeds", "first"])]
         seed: Option<u64>,
     },
-    /// Try new cases on the property tests, many more than the plain tests do. What fails is kept in a file beside the tests.
+    /// Run the property tests with many new random cases. Failing cases are saved in `proptest-regressions/`.
     Properties {
-        /// Only tests whose name contains this.
+        /// Run only the tests whose name contains this text.
         test: Option<String>,
-        /// How many cases for each test.
+        /// Number of cases per test.
         #[arg(long, default_value_t = 20_000)]
         cases: u32,
     },
-    /// Try random and damaged bytes and events on all that reads what others send, for so many seconds each.
+    /// Fuzz all code that reads external input with random and corrupted bytes and events.
     Fuzz {
-        /// Only targets whose name contains this, in place of `fuzzed_`.
+        /// Run only the targets whose name contains this text (default: `fuzzed_`).
         target: Option<String>,
-        /// Seconds for each target; those of one crate run side by side.
+        /// Seconds per target. The targets of one crate run in parallel.
         #[arg(long, default_value_t = 60)]
         seconds: u64,
-        /// The seed of all choices; another one each time when it is not given.
+        /// Random seed; a new one for each run by default.
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// Run the MQTT suites of Eclipse Paho and Mosquitto against each node of three. Needs clones of both, see
-    /// `docs/internals/testing.md`, and Python.
+    /// Run the MQTT test suites of Eclipse Paho and Mosquitto against each node of a three-node cluster. Requires
+    /// Python and clones of both projects; see `docs/internals/testing.md`.
     Suites {
-        /// A clone of eclipse/paho.mqtt.testing.
+        /// Path to a clone of eclipse/paho.mqtt.testing.
         #[arg(long)]
         paho: String,
-        /// A clone of eclipse-mosquitto/mosquitto.
+        /// Path to a clone of eclipse-mosquitto/mosquitto.
         #[arg(long)]
         mosquitto: String,
     },
     /// Start real nodes and run the scenarios of `tests/cluster`.
     Cluster {
-        /// Only scenarios whose name contains this.
+        /// Run only the scenarios whose name contains this text.
         scenario: Option<String>,
     },
-    /// Replace the program of one node after the other under load: from an earlier release to this one, back, and forth again.
+    /// Test a rolling upgrade under load: upgrade from an earlier release to this build, roll back, and upgrade again.
     Upgrade {
-        /// A tag or commit of this repository; without it each one in `tests/cluster/previous-release`. Its program is built
-        /// once and kept.
+        /// The tag or commit to upgrade from; by default each one in `tests/cluster/previous-release`. Its binary is
+        /// built once and cached.
         #[arg(long, value_name = "REVISION")]
         from: Option<String>,
     },
-    /// Three nodes under the same load for a long time: memory stays flat, nothing acknowledged is lost.
+    /// Run three nodes under constant load, and check that memory stays flat and no acknowledged message is lost.
     Soak {
-        /// How long; memory is judged from the second one on.
+        /// Duration in minutes. Memory growth is measured from the second minute on.
         #[arg(long, default_value_t = 10)]
         minutes: u64,
-        /// Messages a second that are tried.
+        /// Target rate in messages per second.
         #[arg(long, default_value_t = 2000)]
         rate: u64,
     },
-    /// Clients that reconnect in a tight loop over three nodes that die and come back: all watchers are told one history.
+    /// Reconnect clients in a tight loop while three nodes are killed and restarted, and check that all event consumers
+    /// see the same history.
     Storm {
-        /// How many clients; each may hold a socket here and one at its node.
+        /// Number of clients. Each can use two sockets: its own and the node's.
         #[arg(long, default_value_t = 10_000)]
         clients: u32,
-        /// How many events, about; a node dies for every 100 000.
+        /// Approximate number of events. One node is killed per 100 000 events.
         #[arg(long, default_value_t = 1_000_000)]
         events: u64,
     },
-    /// Check the Helm chart with Helm's engine, and run what it renders in network namespaces: 3, 5 and 3 nodes, all restarted
-    /// at once. The second part needs root, `ip`, `dnsmasq` and `curl`; `.ci/run` installs them.
+    /// Check the Helm chart with Helm's engine, then run the rendered cluster in network namespaces: scale from 3 to 5
+    /// to 3 nodes and restart all at once. Running it requires root, `ip`, `dnsmasq` and `curl`; `.ci/run` installs the
+    /// tools.
     Chart,
-    /// Install, scale, break and upgrade the chart on a real Kubernetes of three machines, all on this one. Needs root, Go and
-    /// Debian; the first run builds Kubernetes.
+    /// Install, scale, disrupt and upgrade the chart on a real three-node Kubernetes cluster on this machine. Requires
+    /// root, Go and Debian; the first run builds Kubernetes.
     Kubernetes {
-        /// The release to upgrade from, as for `upgrade`.
+        /// The tag or commit to upgrade from; by default the newest in `tests/cluster/previous-release`.
         #[arg(long, value_name = "REVISION")]
         from: Option<String>,
     },
-    /// Ask a real node everything that its management API says of itself, with made-up arguments.
+    /// Test a real node against its OpenAPI description by calling every operation with generated arguments.
     Openapi,
-    /// Build the image and run the compose cluster on an engine of its own, with containers killed and cut off. Needs root and
-    /// Debian's docker.io, docker-compose, debootstrap and prometheus.
+    /// Build the image and run the Compose cluster on a separate Docker engine, while containers are killed and
+    /// disconnected. Requires root and Debian's docker.io, docker-compose, debootstrap and prometheus.
     Containers {
-        /// Compile in the container, as users do, in place of taking the program that is built here.
+        /// Compile inside the container, as users do, instead of using the locally built binary.
         #[arg(long)]
         from_source: bool,
     },
-    /// Run a test program, and end it when none of its tests comes to an end any more. Cargo calls this.
+    /// Run a test binary and terminate it if its tests stop finishing. Cargo calls this as the test runner.
     #[command(hide = true)]
     Watched {
-        /// How long that may be.
+        /// Terminate the binary after this many seconds without test output.
         seconds: u64,
-        /// Tell afterwards which tests took long.
+        /// List the slowest tests afterwards.
         #[arg(long)]
         timings: bool,
-        /// The program and its arguments.
+        /// The test binary and its arguments.
         #[arg(last = true, required = true)]
         program: Vec<std::ffi::OsString>,
     },
-    /// Open the console of real nodes in Chromium, use it, and keep pictures in `target/console-screenshots/`. Needs
+    /// Test the console of real nodes in Chromium and save screenshots in `target/console-screenshots/`. Requires
     /// `chromium`, `chromedriver`, `npm` and Python; `.ci/run` installs them.
     Console,
-    /// Start real nodes in network namespaces, let faults loose on them, and judge what their clients saw. Needs root,
-    /// `ip`, `tc`, `nft`, `iptables`, `strace`, `mkfs.ext4`, `python3` and libfaketime; `.ci/run` installs them.
+    /// Start real nodes in network namespaces, inject faults, and check the history that clients observed. Requires
+    /// root, `ip`, `tc`, `nft`, `iptables`, `strace`, `mkfs.ext4`, `python3` and libfaketime; `.ci/run` installs the
+    /// tools.
     Chaos {
-        /// One cell for each kind of thing that can fail.
+        /// Run only one cell (fault scenario) for each kind of failure.
         #[arg(long)]
         short: bool,
-        /// Only these cells, separated by commas.
+        /// Run only these cells (comma-separated).
         #[arg(long)]
         cells: Option<String>,
-        /// The seed of all choices.
+        /// Random seed.
         #[arg(long)]
         seed: Option<u64>,
-        /// Round after round with new seeds, for so many seconds.
+        /// Repeat with new seeds for this many seconds.
         #[arg(long)]
         seconds: Option<u64>,
-        /// Prove that each deliberate fault of the server is noticed.
+        /// Check that the tests detect each mutant (a bug deliberately built into the server).
         #[arg(long)]
         mutants: bool,
     },
@@ -257,7 +257,7 @@ fn main() -> ExitCode {
         }
     };
     if steps.is_empty() {
-        eprintln!("xtask: no step of that name");
+        eprintln!("xtask: no step matches the --only prefix");
         return ExitCode::from(2);
     }
     let before = must_not_write.then(tree::fingerprint);
@@ -265,13 +265,13 @@ fn main() -> ExitCode {
     if let (true, Some(before)) = (done, before)
         && before != tree::fingerprint()
     {
-        eprintln!("xtask: the run changed files of the project; see `git status` and commit or repair them");
+        eprintln!("xtask: the run modified project files; check `git status`, then commit or revert the changes");
         return ExitCode::FAILURE;
     }
     if done { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs a plan with the program of the given revision, or else of the newest `releases_max` releases.
+/// Runs a plan with the binary of the given revision, or else once for each of the newest `releases_max` releases.
 fn from_earlier(given: Option<String>, releases_max: usize, plan: fn(&std::path::Path) -> Vec<Step>) -> ExitCode {
     let report = |sentence: &String| eprintln!("xtask: {sentence}");
     let passes = |revision: &String| {
@@ -304,12 +304,14 @@ fn watched(seconds: u64, timings: bool, line: &[std::ffi::OsString]) -> ExitCode
     }
 }
 
-/// A misspelt folder would match no test, and pass.
+/// Checks that the directory contains a crate. A misspelled path would otherwise match no tests and pass.
 fn crate_folder(named: &str) -> Result<String, String> {
     let folder = std::fs::canonicalize(named)
         .ok()
         .filter(|folder| folder.join("src").is_dir() && folder.join("Cargo.toml").is_file());
-    folder.map(|folder| folder.display().to_string()).ok_or_else(|| "there is no crate in this folder".to_owned())
+    folder
+        .map(|folder| folder.display().to_string())
+        .ok_or_else(|| "this directory does not contain a crate (Cargo.toml and src/)".to_owned())
 }
 
 fn chosen(steps: Vec<Step>, only: Option<&str>) -> Vec<Step> {

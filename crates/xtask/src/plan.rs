@@ -1,16 +1,16 @@
-//! Which steps there are, and in which order.
+//! Defines the steps of each xtask command and their order.
 //!
-//! Everything builds with the dev profile over the whole workspace: another profile, or another choice of packages,
-//! would compile the dependencies once more.
+//! Every step builds the whole workspace with the dev profile, because another profile or package selection would
+//! recompile the dependencies.
 
 use crate::step::{Bound, Program, Step};
 use std::path::Path;
 use std::time::Duration;
 
-/// The longest time in which no test of a test program may come to an end. The longest test takes two minutes on two
-/// processors, and machines differ by a factor of three.
+/// A test binary is terminated if no test finishes for this long. The slowest test takes two minutes on two cores, and
+/// machine speeds vary by a factor of three.
 const BETWEEN_TESTS: Duration = Duration::from_secs(10 * 60);
-/// The longest time for a drill: they take up to eight minutes on two processors.
+/// Timeout for one drill. Drills take up to eight minutes on two cores.
 const DRILL_WITHIN: Duration = Duration::from_secs(25 * 60);
 
 fn step(name: &'static str, cargo: &[&str], repair: &'static str) -> Step {
@@ -29,19 +29,19 @@ fn step(name: &'static str, cargo: &[&str], repair: &'static str) -> Step {
     }
 }
 
-/// All programs and tests.
+/// Builds all binaries and tests.
 fn build() -> Step {
-    step("build", &["build", "--workspace", "--bins", "--tests"], "mend what the compiler names")
+    step("build", &["build", "--workspace", "--bins", "--tests"], "fix the compiler errors")
 }
 
-/// The programs, with one of the tests, so that the libraries have the features that the others ask for.
+/// Builds the binaries. One test target is included so that dependencies get the same features as in a full build.
 fn programs() -> Step {
     let programs = ["build", "--workspace", "--bins", "--test", "histories"];
-    step("programs", &programs, "mend what the compiler, clippy or rustdoc names")
+    step("programs", &programs, "fix the errors from the compiler, clippy or rustdoc")
 }
 
-/// The proof. Quick steps first; the tests last. `cargo test --workspace --tests` holds the unit tests, the transcripts
-/// (compared, not rewritten), the architecture and the process clusters.
+/// Returns the steps of `verify`: quick checks first, tests last. The test step covers the unit tests, the transcripts
+/// (compared, not rewritten), the architecture tests and the cluster scenarios.
 pub(crate) fn verify() -> Vec<Step> {
     vec![
         step("format", &["fmt", "--all", "--check"], "cargo xtask fix --only format"),
@@ -50,34 +50,40 @@ pub(crate) fn verify() -> Vec<Step> {
             ..step(
                 "dependencies",
                 &["deny", "--all-features", "check", "bans", "licenses", "sources"],
-                "take the library out again, or allow it with a reason in deny.toml",
+                "remove the dependency, or allow it with a reason in deny.toml",
             )
         },
         Step {
             program: Some(Program::Script("tests/lint/run")),
-            ..step("scripts", &[], "mend what ruff, shellcheck, eslint or tsc names")
+            ..step("scripts", &[], "fix the errors from ruff, shellcheck, eslint or tsc")
         },
-        deployment("chart", &["checks"], "mend what it names; the chart's README: python3 tests/deploy/readme.py"),
+        deployment(
+            "chart",
+            &["checks"],
+            "fix the reported errors; to regenerate the chart's README, run python3 tests/deploy/readme.py",
+        ),
         step(
             "build",
             &["build", "--workspace", "--bins", "--tests", "--examples"],
-            "mend what the compiler, clippy or rustdoc names; cargo xtask fix --only lints does some of it",
+            "fix the errors from the compiler, clippy or rustdoc; cargo xtask fix --only lints fixes some of them",
         ),
         Step {
             bound: Bound::BetweenTests(BETWEEN_TESTS),
             ..step(
                 "tests",
                 &["test", "--workspace", "--tests", "--no-fail-fast"],
-                "mend it; if transcripts or generated pages differ and the new text is right: cargo xtask fix",
+                "fix the failing tests; if transcripts or generated pages differ and the new text is correct, \
+                 run cargo xtask fix",
             )
         },
     ]
 }
 
-/// Names the one crate whose test programs run. Naming it to cargo would change the features, and compile the libraries again.
+/// The environment variable that limits testing to one crate. Selecting the package in cargo instead would change the
+/// features and recompile the dependencies.
 pub(crate) const TESTED_CRATE: &str = "XTASK_TESTED_CRATE";
 
-/// A first look at a change in one crate.
+/// Returns the steps for a quick check of one crate: format, build and that crate's tests.
 pub(crate) fn verify_crate(folder: String) -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| matches!(step.name, "format" | "build" | "tests"));
@@ -87,13 +93,13 @@ pub(crate) fn verify_crate(folder: String) -> Vec<Step> {
     steps
 }
 
-/// Whether the test programs in this folder run, where one crate is wanted.
+/// Returns true if the tests in `folder` run when testing is limited to the crate `wanted`. Architecture tests always
+/// run.
 pub(crate) fn is_tested(folder: &Path, wanted: &str) -> bool {
     folder == Path::new(wanted) || folder.ends_with("tests/architecture")
 }
 
-/// The same steps, which tell where their time goes: cargo writes a page on the packages, and each test program ends with its
-/// slowest tests.
+/// Enables timing reports: cargo writes its build timings page, and each test binary lists its slowest tests.
 pub(crate) fn with_timings(mut steps: Vec<Step>) -> Vec<Step> {
     for step in &mut steps {
         step.timings = matches!(step.bound, Bound::BetweenTests(_));
@@ -102,17 +108,19 @@ pub(crate) fn with_timings(mut steps: Vec<Step>) -> Vec<Step> {
     steps
 }
 
-/// What `.ci/run` calls: the proof, and between build and tests the short run of chaos, the chart in namespaces, the console
-/// in a browser and the management API's description. The tests compile beside these, which mostly wait. The compose cluster
-/// is a campaign of its own: it wants an engine and a base image. The tests stay last, so that the output ends with what they
-/// say. Nothing is left out: what did not run is not green.
+/// Returns the CI steps: those of `verify`, plus a short chaos run and the chart, console and OpenAPI drills before the
+/// tests. The tests compile in the background meanwhile, because the drills mostly wait. They run last so that the
+/// output ends with their results.
+///
+/// The Compose drill is not included, because it needs a Docker engine and a base image. A missing tool fails its step
+/// instead of skipping it.
 pub(crate) fn ci() -> Vec<Step> {
     let mut steps = verify();
     let tests = steps.pop();
     let build = steps.pop();
     steps.push(programs());
     steps.extend(build.map(|build| Step { gives_way: true, ..build }));
-    // The same choices each time: other ones are for campaigns.
+    // CI uses a fixed seed; campaigns try new ones.
     let chaos = chaos_program("chaos", vec!["--short".to_owned(), "--seed=1".to_owned()]);
     steps.push(Step { bound: Bound::Whole(DRILL_WITHIN), ..chaos });
     steps.push(chart_drill());
@@ -123,7 +131,8 @@ pub(crate) fn ci() -> Vec<Step> {
     steps
 }
 
-/// The tests that write pages instead of comparing them, in the crates whose facts the pages tell.
+/// Cargo arguments that run the tests that generate pages and code. With `ROLLCALL_TEST_REWRITE=1` they write the files
+/// instead of comparing them.
 const GENERATED_PAGES: [&str; 18] = [
     "test",
     "--workspace",
@@ -145,42 +154,42 @@ const GENERATED_PAGES: [&str; 18] = [
     "--quiet",
 ];
 
-/// What can be repaired by rote.
+/// Returns the steps that apply automatic fixes.
 pub(crate) fn fix() -> Vec<Step> {
     vec![
         step(
             "lints",
             &["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"],
-            "mend what the compiler names",
+            "fix the compiler errors",
         ),
-        step("format", &["fmt", "--all"], "mend what the formatter names"),
+        step("format", &["fmt", "--all"], "fix the errors from rustfmt"),
         Step {
             environment: vec![("UPDATE_TRANSCRIPTS", "1".to_owned())],
             ..step(
                 "transcripts",
                 &["test", "--workspace", "--test", "it", "transcripts"],
-                "see what the test says, and read `git diff`",
+                "read the test output and `git diff`",
             )
         },
         Step {
             environment: vec![("ROLLCALL_TEST_REWRITE", "1".to_owned())],
-            ..step("generated pages", &GENERATED_PAGES, "add what the message asks for to the page that it names")
+            ..step("generated pages", &GENERATED_PAGES, "update the page as the test failure describes")
         },
     ]
 }
 
-/// The scenarios alone. The program is built with all else, since the choice of packages decides on the features of
-/// the dependencies.
+/// Runs only the cluster scenarios. The whole workspace is built first, because the package selection determines the
+/// features of dependencies.
 pub(crate) fn cluster(scenario: Option<&str>) -> Vec<Step> {
     let mut run = Step {
         bound: Bound::BetweenTests(BETWEEN_TESTS),
-        ..step("scenarios", &["test", "--workspace", "--test", "scenarios"], "read the logs it prints")
+        ..step("scenarios", &["test", "--workspace", "--test", "scenarios"], "read the logs printed above")
     };
     run.cargo.extend(scenario.map(str::to_owned));
     vec![build(), run]
 }
 
-/// One scenario with the program of an earlier release. This one's is built first, as for all of them.
+/// Runs the rolling upgrade scenario, starting from the earlier release's binary at `before`.
 pub(crate) fn upgrade(before: &Path) -> Vec<Step> {
     let mut steps = cluster(Some("gets_another_program"));
     if let Some(run) = steps.last_mut() {
@@ -190,7 +199,7 @@ pub(crate) fn upgrade(before: &Path) -> Vec<Step> {
     steps
 }
 
-/// One scenario for long. The program is built first, as for all of them.
+/// Runs the constant-load scenario for `minutes`, without a timeout.
 pub(crate) fn soak(minutes: u64, rate: u64) -> Vec<Step> {
     let mut steps = cluster(Some("under_the_same_load_for_long"));
     if let Some(run) = steps.last_mut() {
@@ -202,7 +211,7 @@ pub(crate) fn soak(minutes: u64, rate: u64) -> Vec<Step> {
     steps
 }
 
-/// One scenario with many clients. The program is built first, as for all of them.
+/// Runs the reconnect storm scenario, without a timeout.
 pub(crate) fn storm(clients: u32, events: u64) -> Vec<Step> {
     let mut steps = cluster(Some("in_a_storm_with_kills"));
     if let Some(run) = steps.last_mut() {
@@ -214,7 +223,7 @@ pub(crate) fn storm(clients: u32, events: u64) -> Vec<Step> {
     steps
 }
 
-/// The model-based scenario with these seeds. It bounds each of its steps itself.
+/// Runs the model-based scenario with these seeds. The scenario applies its own timeout to each operation.
 pub(crate) fn model(first: u64, seeds: u64) -> Vec<Step> {
     let mut steps = cluster(Some("model::generated_operations"));
     if let Some(run) = steps.last_mut() {
@@ -226,9 +235,9 @@ pub(crate) fn model(first: u64, seeds: u64) -> Vec<Step> {
     steps
 }
 
-/// Seeds of faults over whole members.
+/// Runs the cluster simulation with a range of seeds or a single seed.
 pub(crate) fn simulate(first: u64, seeds: u64, seed: Option<u64>) -> Vec<Step> {
-    let repair = "run a failing one again with --seed, and find its cause";
+    let repair = "rerun a failing seed with --seed to find the cause";
     let mut run = Step { program: Some(Program::Built("simulate")), ..step("seeds", &[], repair) };
     match seed {
         Some(seed) => run.cargo.extend(["--seed".to_owned(), seed.to_string()]),
@@ -237,7 +246,7 @@ pub(crate) fn simulate(first: u64, seeds: u64, seed: Option<u64>) -> Vec<Step> {
     vec![programs(), run]
 }
 
-/// Seeds of faults in the simulated raft crate.
+/// Runs the simulation of the raft crate with a range of seeds or a single seed.
 pub(crate) fn raft_simulate(first: u64, seeds: u64, seed: Option<u64>) -> Vec<Step> {
     let environment = match seed {
         Some(seed) => vec![("ROLLCALL_SIMULATION_SEED", seed.to_string())],
@@ -246,52 +255,52 @@ pub(crate) fn raft_simulate(first: u64, seeds: u64, seed: Option<u64>) -> Vec<St
         }
     };
     let test = ["test", "--workspace", "--test", "simulation", "raft::fuzz", "--", "--nocapture"];
-    vec![Step { environment, ..step("seeds", &test, "run a failing one again with --seed, and find its cause") }]
+    vec![Step { environment, ..step("seeds", &test, "rerun a failing seed with --seed to find the cause") }]
 }
 
-/// A seed that no run had before.
+/// Returns the Unix time in seconds, so that each run gets a different seed.
 pub(crate) fn new_seed() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(1, |since| since.as_secs())
 }
 
-/// The property tests with other cases than those that `.cargo/config.toml` fixes for all other runs.
+/// Runs the property tests with a new seed instead of the fixed one in `.cargo/config.toml`.
 pub(crate) fn properties(test: Option<String>, cases: u32) -> Vec<Step> {
-    let keep = "find the cause, and commit the repair with the file in proptest-regressions/ that keeps the case";
+    let keep = "find the cause, and commit the fix together with the failing case in proptest-regressions/";
     let mut run = step("properties", &["test", "--workspace", "--no-fail-fast", "--lib", "--test", "it", "--"], keep);
     run.cargo.extend(test.map_or_else(|| crate::properties::filters(&["crates", "tests"]), |test| vec![test]));
     run.environment = vec![("PROPTEST_CASES", cases.to_string()), ("PROPTEST_RNG_SEED", new_seed().to_string())];
     vec![run]
 }
 
-/// The targets of `tests/fuzzing`, with time in place of a number of inputs.
+/// Runs the fuzz targets (see `tests/fuzzing`) for a fixed time instead of a fixed number of inputs.
 pub(crate) fn fuzz(target: Option<&str>, seconds: u64, seed: Option<u64>) -> Vec<Step> {
     let seed = seed.unwrap_or_else(new_seed);
     let test = ["test", "--workspace", "--lib", "--tests", target.unwrap_or("fuzzed_"), "--", "--nocapture"];
     vec![Step {
         environment: vec![("ROLLCALL_FUZZ_SECONDS", seconds.to_string()), ("ROLLCALL_FUZZ_SEED", seed.to_string())],
-        ..step("targets", &test, "try the input that the message names alone, and find its cause")
+        ..step("targets", &test, "replay the reported input with ROLLCALL_FUZZ_INPUT to find the cause")
     }]
 }
 
-/// The cells of chaos. Mutants want a program that has them; the one without them is built again afterwards, and proved
-/// to be without.
+/// Runs the chaos cells. With `mutants`, builds a server that contains the deliberate bugs, and afterwards rebuilds the
+/// normal server and checks that it contains none.
 pub(crate) fn chaos(arguments: &[String], mutants: bool) -> Vec<Step> {
     if !mutants {
         return vec![build(), chaos_program("cells", arguments.to_vec())];
     }
-    // A test among the targets, so that dependencies have the features that they have in every other build.
+    // Include one test target so that dependencies get the same features as in every other build.
     let with_mutants =
         ["build", "--workspace", "--bins", "--test", "histories", "--features", "rollcall-server/mutants"];
     vec![
-        step("build with mutants", &with_mutants, "mend what the compiler names"),
+        step("build with mutants", &with_mutants, "fix the compiler errors"),
         chaos_program("mutants", [&["--mutants".to_owned()], arguments].concat()),
         build(),
         chaos_program("no mutants in the program", vec!["--without-mutants".to_owned()]),
     ]
 }
 
-/// The checks of the chart, then what it renders as processes.
+/// Checks the Helm chart, then runs the rendered cluster as local processes.
 pub(crate) fn chart() -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| matches!(step.name, "chart" | "build"));
@@ -299,15 +308,17 @@ pub(crate) fn chart() -> Vec<Step> {
     steps
 }
 
-/// The chart on a real Kubernetes. The sources of the earlier release lie beside its program.
+/// Tests the chart on a real Kubernetes cluster. The earlier release's sources are next to its binary, `before`.
 pub(crate) fn kubernetes(before: &Path) -> Vec<Step> {
     let (program, sources) = (before.display().to_string(), before.with_file_name("sources").display().to_string());
-    let drill = step("kubernetes", &["target/debug/rollcall", &program, &sources], "read target/kubernetes/log/");
-    // The script bounds the drill, and not the build before it.
+    let drill =
+        step("kubernetes", &["target/debug/rollcall", &program, &sources], "read the logs in target/kubernetes/log/");
+    // No timeout here: the script applies its own to the drill, excluding the Kubernetes build.
     vec![programs(), Step { program: Some(Program::Script("tests/kubernetes/run")), ..drill }]
 }
 
-/// The compose cluster, with the program that is built here or one that the container compiles.
+/// Tests the Compose cluster with the locally built binary, or with one compiled in the container if `from_source` is
+/// set.
 pub(crate) fn containers(from_source: bool) -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| step.name == "build" && !from_source);
@@ -315,7 +326,7 @@ pub(crate) fn containers(from_source: bool) -> Vec<Step> {
     steps
 }
 
-/// The console in a browser, with the program that is built here.
+/// Tests the console in a browser, against the locally built binary.
 pub(crate) fn console() -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| step.name == "build");
@@ -324,7 +335,7 @@ pub(crate) fn console() -> Vec<Step> {
 }
 
 fn console_drill() -> Step {
-    let pictures = "see target/console-screenshots/failed.png, the browser's console and the logs that it prints";
+    let pictures = "see target/console-screenshots/failed.png, and the browser console output and logs printed above";
     Step {
         program: Some(Program::Script("tests/console/run")),
         bound: Bound::Whole(DRILL_WITHIN),
@@ -332,19 +343,19 @@ fn console_drill() -> Step {
     }
 }
 
-/// The third-party suites, in these two folders, against nodes of the program that is built here.
+/// Runs the Paho and Mosquitto test suites from the given directories against the locally built binary.
 pub(crate) fn suites(paho: &str, mosquitto: &str) -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| step.name == "build");
     steps.push(Step {
         program: Some(Program::Script("tests/conformance/outside/run")),
         bound: Bound::Whole(DRILL_WITHIN),
-        ..step("suites", &["target/debug/rollcall", paho, mosquitto], "read target/suites/")
+        ..step("suites", &["target/debug/rollcall", paho, mosquitto], "read the output in target/suites/")
     });
     steps
 }
 
-/// What the management API says of itself, asked of a real node.
+/// Tests a real node against the OpenAPI description of the management API.
 pub(crate) fn openapi() -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| step.name == "build");
@@ -359,13 +370,13 @@ fn described() -> Step {
         ..step(
             "openapi",
             &["target/debug/rollcall"],
-            "mend the description in crates/http-gateway/src/management, or the answer",
+            "fix either the OpenAPI description in crates/http-gateway/src/management or the response",
         )
     }
 }
 
 fn chart_drill() -> Step {
-    deployment("chart drill", &["chart", "target/debug/rollcall"], "read the logs in the folder that it names")
+    deployment("chart drill", &["chart", "target/debug/rollcall"], "read the logs in the directory printed above")
 }
 
 fn container_drill(from_source: bool) -> Step {
@@ -373,7 +384,7 @@ fn container_drill(from_source: bool) -> Step {
     let mut drill =
         deployment("containers", &["containers", program], "read target/containers/nodes.log and dockerd.log");
     if from_source {
-        // Most of it is a compilation.
+        // No timeout, because most of the time is spent compiling.
         drill.bound = Bound::None;
     }
     drill
@@ -391,6 +402,6 @@ fn chaos_program(name: &'static str, arguments: Vec<String>) -> Step {
     Step {
         program: Some(Program::Built("rollcall-chaos")),
         cargo: arguments,
-        ..step(name, &[], "read the anomalies it prints; target/chaos/ has the whole history")
+        ..step(name, &[], "read the anomalies printed above; the full history is in target/chaos/")
     }
 }

@@ -1,8 +1,8 @@
-//! Where the tests are that draw cases by chance, found in the sources, so that a long run of them runs little else.
+//! Finds the property tests by scanning the sources, so that a long property test run can skip most other tests.
 
 use std::path::Path;
 
-/// What the names of all tests contain whose files speak of proptest, below these folders.
+/// Returns test name filters that match the tests of all files under `folders` that use proptest.
 pub(crate) fn filters(folders: &[&str]) -> Vec<String> {
     let mut filters = Vec::new();
     folders.iter().for_each(|folder| look(Path::new(folder), &mut filters));
@@ -23,7 +23,8 @@ fn look(folder: &Path, filters: &mut Vec<String>) {
     }
 }
 
-/// The module, or each test where that has no name in theirs.
+/// Returns the module name as a filter. For `main.rs`, `lib.rs` and `mod.rs`, whose names are not part of the test
+/// path, returns each test's name.
 fn of_file(module: &str, text: &str) -> Vec<String> {
     if !text.contains("use proptest::") {
         return Vec::new();

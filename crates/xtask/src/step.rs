@@ -1,4 +1,4 @@
-//! One step: a command, its name, what repairs it; run with its output shown and its time printed.
+//! Runs the steps of an xtask command, showing each step's output, its duration, and a hint if it fails.
 
 use crate::descendants::Descendants;
 use std::ffi::OsString;
@@ -7,54 +7,51 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
-/// Cargo calls this in place of rustc for the workspace's own crates: the same compilation gives code, lints and the complaints
-/// about documentation, and any of these fails it. With another compiler for one step all would be compiled once more.
+/// Makes cargo use a wrapper instead of rustc for workspace crates. One compilation then builds the code and fails on
+/// clippy or rustdoc warnings. A step that used a different compiler would recompile everything.
 const COMPILER: [(&str, &str); 2] = [
     ("RUSTC_WORKSPACE_WRAPPER", concat!(env!("CARGO_MANIFEST_DIR"), "/compile")),
     ("CLIPPY_ARGS", "-Dwarnings__CLIPPY_HACKERY__"),
 ];
 
-/// One command of a plan.
+/// One command that xtask runs, with its settings.
 pub(crate) struct Step {
-    /// Short name, shown with its time.
     pub(crate) name: &'static str,
-    /// What runs, in place of cargo.
+    /// The program to run; `None` runs cargo.
     pub(crate) program: Option<Program>,
-    /// Arguments for cargo, or for the program.
     pub(crate) cargo: Vec<String>,
-    /// Environment variables set for it.
     pub(crate) environment: Vec<(&'static str, String)>,
-    /// What to do when it fails.
+    /// Advice that is printed if the step fails.
     pub(crate) repair: &'static str,
-    /// A cargo tool that must be installed.
+    /// A cargo subcommand that must be installed, such as `cargo-deny`.
     pub(crate) needs: Option<&'static str>,
-    /// Without that tool the step is left out with a word; it fails otherwise.
+    /// If true, a missing required tool skips the step with a notice instead of failing it.
     pub(crate) may_be_left_out: bool,
-    /// What ends it when it hangs.
     pub(crate) bound: Bound,
-    /// It runs beside those that follow, up to the last one, and gives way to them: they wait for most of their time.
+    /// If true, the step runs at low priority in parallel with the following steps. It must finish before the last step
+    /// starts.
     pub(crate) gives_way: bool,
-    /// Each test program ends with its slowest tests.
+    /// If true, each test binary lists its slowest tests when it finishes.
     pub(crate) timings: bool,
 }
 
-/// What ends a step that hangs.
+/// The timeout after which a hung step is terminated.
 #[derive(Clone, Copy)]
 pub(crate) enum Bound {
-    /// Nothing: it compiles, or it goes on for as long as was asked for.
+    /// No timeout: the step compiles, or runs for as long as the user requested.
     None,
-    /// It may take so long as a whole.
+    /// Limits the total duration of the step.
     Whole(Duration),
-    /// Cargo runs tests. So long may pass in each test program in which no test ends.
+    /// For `cargo test`: limits how long each test binary may run without finishing a test.
     BetweenTests(Duration),
 }
 
-/// What a step runs that is not cargo.
+/// A program other than cargo that a step runs.
 #[derive(Clone, Copy)]
 pub(crate) enum Program {
-    /// A program beside this one, made by the same build.
+    /// A workspace binary in the same directory as the xtask binary.
     Built(&'static str),
-    /// A script of the repository, from its root.
+    /// A script, given by its path from the repository root.
     Script(&'static str),
 }
 
@@ -75,12 +72,12 @@ impl Program {
 enum Ending {
     Passed(Duration),
     Lacks(&'static str),
-    /// With what it said, where that was not shown.
+    /// Holds any error output that has not been printed yet.
     Failed(Option<String>),
 }
 
-/// Runs the steps in order up to the first that fails. Before the last one, which is the long one with the tests, the
-/// times so far are printed together, so that the output ends with what the tests say. True when all passed.
+/// Runs the steps in order, stops at the first failure, and returns true if all passed. Prints the durations before the
+/// last step (usually the tests), so that the output ends with the test results.
 pub(crate) fn run_all(steps: &[Step]) -> bool {
     let mut times: Vec<(&str, String)> = Vec::new();
     std::thread::scope(|scope| {
@@ -105,7 +102,7 @@ pub(crate) fn run_all(steps: &[Step]) -> bool {
     })
 }
 
-/// Tells how the step ended, and notes its time.
+/// Prints the step's outcome and records its duration. Returns false if the step failed.
 fn has_passed(step: &Step, ending: Ending, times: &mut Vec<(&str, String)>) -> bool {
     let has_failed = matches!(ending, Ending::Failed(_));
     match ending {
@@ -122,7 +119,7 @@ fn has_passed(step: &Step, ending: Ending, times: &mut Vec<(&str, String)>) -> b
             return false;
         }
         Ending::Failed(said) => {
-            eprintln!("{}xtask: {} FAILED; to repair: {}", said.unwrap_or_default(), step.name, step.repair);
+            eprintln!("{}xtask: {} FAILED; next step: {}", said.unwrap_or_default(), step.name, step.repair);
         }
     }
     !has_failed
@@ -130,7 +127,7 @@ fn has_passed(step: &Step, ending: Ending, times: &mut Vec<(&str, String)>) -> b
 
 fn print_times(times: &[(&str, String)]) {
     let list: Vec<String> = times.iter().map(|(name, time)| format!("{name} {time}")).collect();
-    println!("xtask: so far: {}", list.join(", "));
+    println!("xtask: step times so far: {}", list.join(", "));
 }
 
 fn run(step: &Step) -> Ending {
@@ -145,8 +142,8 @@ fn run(step: &Step) -> Ending {
     if step.gives_way {
         command.args(["-n", "19"]).arg(&program);
     }
-    // What cargo says of this program. Build scripts that look at such variables would run again, and all that depends on them
-    // be compiled again, with every change between this tool and cargo itself.
+    // Remove the variables that cargo set for xtask itself. Build scripts that depend on them would rerun, and trigger
+    // recompilation, on every switch between xtask and plain cargo.
     let of_this = |name: &OsString| {
         name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_"))
     };
@@ -160,14 +157,14 @@ fn run(step: &Step) -> Ending {
         command.arg("--config").arg(runner(silent_at_most, step.timings));
     }
     command.args(&step.cargo).envs(step.environment.iter().map(|(name, value)| (name, value)));
-    // Of one beside others only what explains a failure is shown, and at its end.
+    // The output of a background step is captured; its standard error is printed only if it fails.
     if step.gives_way {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     }
     let descendants = Descendants::of(&mut command);
     let child = match command.spawn() {
         Ok(child) => child,
-        Err(error) => return Ending::Failed(Some(format!("xtask: it did not start: {error}\n"))),
+        Err(error) => return Ending::Failed(Some(format!("xtask: cannot start the command: {error}\n"))),
     };
     let (sender, ended) = channel();
     std::thread::spawn(move || sender.send(child.wait_with_output()));
@@ -175,7 +172,7 @@ fn run(step: &Step) -> Ending {
         Bound::Whole(limit) => match ended.recv_timeout(limit) {
             Err(RecvTimeoutError::Timeout) => {
                 descendants.end(&ended);
-                return Ending::Failed(Some(format!("xtask: {} HANGS: it was ended after {limit:?}\n", step.name)));
+                return Ending::Failed(Some(format!("xtask: {} TIMED OUT: terminated after {limit:?}\n", step.name)));
             }
             output => output.ok(),
         },
@@ -184,12 +181,13 @@ fn run(step: &Step) -> Ending {
     match output {
         Some(Ok(output)) if output.status.success() => Ending::Passed(began.elapsed()),
         Some(Ok(output)) => Ending::Failed(Some(String::from_utf8_lossy(&output.stderr).into_owned())),
-        Some(Err(error)) => Ending::Failed(Some(format!("xtask: its end is not known: {error}\n"))),
+        Some(Err(error)) => Ending::Failed(Some(format!("xtask: cannot get the command's exit status: {error}\n"))),
         None => Ending::Failed(None),
     }
 }
 
-/// Lets cargo run each test program by `cargo xtask watched`. A list, since a path may have spaces.
+/// Returns the cargo setting that runs each test binary through `cargo xtask watched`. It uses the array form, because
+/// the path may contain spaces.
 fn runner(silent_at_most: Duration, timings: bool) -> OsString {
     let mut setting = OsString::from("target.'cfg(all())'.runner=['");
     setting.push(beside_this("rollcall-xtask"));
@@ -198,18 +196,18 @@ fn runner(silent_at_most: Duration, timings: bool) -> OsString {
     setting
 }
 
-/// Whether `cargo-<verb>` answers, given its full name.
+/// Returns true if the cargo subcommand `tool`, such as `cargo-deny`, responds to `--version`.
 fn installed(tool: &str) -> bool {
     let verb = tool.strip_prefix("cargo-").unwrap_or(tool);
     Command::new(cargo()).args([verb, "--version"]).output().is_ok_and(|output| output.status.success())
 }
 
-/// A program that the same build has made.
+/// Returns the path of a workspace binary in the same directory as the running executable.
 pub(crate) fn beside_this(program: &str) -> OsString {
     std::env::current_exe().map_or_else(|_| program.into(), |this| this.with_file_name(program).into_os_string())
 }
 
-/// The cargo that runs this, or the one on the path.
+/// Returns the cargo binary that started xtask, or else `cargo` from `PATH`.
 pub(crate) fn cargo() -> OsString {
     std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
 }
@@ -239,7 +237,7 @@ mod tests {
         let mut hangs = step("setsid sleep 600 & echo $! >\"$0\"; wait", &file.display().to_string());
         hangs.bound = Bound::Whole(Duration::from_secs(1));
         let Ending::Failed(Some(said)) = run(&hangs) else { panic!("it did not fail") };
-        assert_eq!(said, "xtask: drill HANGS: it was ended after 1s\n");
+        assert_eq!(said, "xtask: drill TIMED OUT: terminated after 1s\n");
         let child = std::fs::read_to_string(&file).unwrap();
         std::fs::remove_file(&file).unwrap();
         // Of one that nobody has waited for yet there is a number, but no environment.

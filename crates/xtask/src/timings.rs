@@ -1,22 +1,22 @@
-//! Which tests of a test program took long, and how much of that a processor was busy: the rest is waiting.
+//! Reports the slowest tests of a test binary, and its CPU time, which shows how much of the run was spent waiting.
 
 use std::fmt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Tests that took less are not worth a word.
+/// Faster tests are not reported.
 const WORTH_TELLING: Duration = Duration::from_secs(1);
-/// Most tests that are named for a program.
+/// Maximum number of tests listed per test binary.
 const NAMED_MAX: usize = 15;
-/// What Linux counts the times of processes in, whatever the machine: the hundredth part of a second.
+/// Linux reports process times in hundredths of a second on every machine.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Has a test program say how long each of its tests took, which the stable test runner does only under this variable.
+/// Makes a test binary print each test's duration. On stable Rust this option requires `RUSTC_BOOTSTRAP`.
 pub(crate) fn ask_for(program: &mut Command) {
     program.env("RUSTC_BOOTSTRAP", "1").args(["-Z", "unstable-options", "--report-time"]);
 }
 
-/// The times of one test program.
+/// The test durations of one test binary.
 pub(crate) struct Timings {
     began: Instant,
     tests: Vec<(String, Duration)>,
@@ -27,7 +27,7 @@ impl Timings {
         Timings { began: Instant::now(), tests: Vec::new() }
     }
 
-    /// Takes a line of the test runner such as `test a::b ... ok <1.234s>`.
+    /// Records the duration from a test runner line such as `test a::b ... ok <1.234s>`.
     pub(crate) fn hear(&mut self, line: &str) {
         let test = line.strip_prefix("test ").and_then(|rest| rest.split_once(" ... "));
         let seconds = line.rsplit_once(" <").and_then(|(_, time)| time.strip_suffix("s>")?.parse::<f64>().ok());
@@ -44,7 +44,7 @@ impl fmt::Display for Timings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:.1} s", self.began.elapsed().as_secs_f64())?;
         if let Some(busy) = processor_time_of_children() {
-            write!(f, ", {busy:.1} s of processor time")?;
+            write!(f, ", {busy:.1} s of CPU time")?;
         }
         let mut slowest: Vec<_> = self.tests.iter().collect();
         slowest.sort_by_key(|(_, time)| std::cmp::Reverse(*time));
@@ -55,10 +55,11 @@ impl fmt::Display for Timings {
     }
 }
 
-/// Seconds that all children used that have ended, with theirs.
+/// Returns the CPU seconds used by all child processes that have exited, including their descendants.
 fn processor_time_of_children() -> Option<f64> {
     let of_this = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The second field is a name in brackets, which may hold anything; behind it stands the third.
+    // Field 2 is the process name in parentheses and may contain any character, so count from field 3, which follows
+    // it.
     let mut fields = of_this.rsplit_once(") ")?.1.split(' ').skip(13);
     let ticks = fields.next()?.parse::<u32>().ok()?.checked_add(fields.next()?.parse().ok()?)?;
     Some(f64::from(ticks) / TICKS_PER_SECOND)

@@ -1,9 +1,9 @@
-//! The state of the work tree, so that a run that must not write can prove that it did not.
+//! Fingerprints the git work tree, to check that a read-only command changed no files.
 
 use std::process::Command;
 
-/// What git sees: changed and new files, and the changes themselves. Empty where git is not there, as in an unpacked
-/// archive; then nothing is proved.
+/// Returns the output of `git status` and `git diff`. Without git, as in an unpacked archive, the result is empty and
+/// no change is detected.
 pub(crate) fn fingerprint() -> String {
     let git = |arguments: &[&str]| {
         let output = Command::new("git").args(arguments).output();

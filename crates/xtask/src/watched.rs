@@ -1,7 +1,7 @@
-//! Runs a test program for cargo, and ends it when it hangs: when none of its tests has come to an end for long.
+//! Runs a test binary for cargo and terminates it if it hangs, that is, if it prints no test result for too long.
 //!
-//! It works on the words of Rust's own test runner, so that it holds for every test program of the workspace. Their time is not
-//! taken test by test: scenarios wait for each other's turn, and how long depends on the machine.
+//! The watchdog reads the output of Rust's standard test runner, so it works for every test binary in the workspace.
+//! There is no timeout per test, because scenarios queue behind each other for a time that depends on the machine.
 
 use crate::{
     descendants::Descendants,
@@ -15,15 +15,15 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
-/// How many lines of a log are shown.
+/// Number of final lines that are printed from each log after a hang.
 const LOG_LINES_SHOWN: usize = 60;
-/// From the end of a test program to the end of its output, which somebody whom it left behind may hold open.
+/// How long to wait for more output after the test binary exits. A leftover child process may keep the pipe open.
 const LAST_WORDS_WITHIN: Duration = Duration::from_secs(1);
-/// Test programs whose tests wait for most of their time, and how many threads these get, whatever the machine.
+/// The name prefix of test binaries that mostly wait, and the number of test threads they get on any machine.
 const WAITING: (&str, &str) = ("scenarios-", "64");
-/// How many threads a test program has; who has set it wants it so.
+/// Sets the number of test threads. A value set by the user is never overridden.
 const THREADS_VARIABLE: &str = "RUST_TEST_THREADS";
-/// What is told to cargo of a program that has no code of its own to tell.
+/// The exit code returned to cargo if the test binary hung or was killed by a signal.
 const FAILED: u8 = 1;
 
 enum News {
@@ -31,8 +31,9 @@ enum News {
     Ended(Option<i32>),
 }
 
-/// Runs the program and gives its exit code. What it says goes on to `out`; where it was silent for too long, what is known of
-/// that goes to `complaints`. With `timings` the program is to say how long each test took, and `out` ends with the slowest.
+/// Runs the test binary, copies its standard output to `out`, and returns its exit code. If it prints nothing for
+/// `silent_at_most`, writes diagnostics to `complaints` and terminates it. With `timings`, appends the slowest tests to
+/// `out`.
 pub(crate) fn run(
     mut program: Command,
     silent_at_most: Duration,
@@ -67,8 +68,11 @@ pub(crate) fn run(
             Ok(News::Ended(code)) => ended = Some(code),
             Err(RecvTimeoutError::Timeout) if ended.is_none() => {
                 let unfinished = tests.unfinished().join(", ");
-                writeln!(complaints, "\nxtask: ended, since no test has come to an end for {silent_at_most:?}")?;
-                writeln!(complaints, "xtask: THIS HANGS: {unfinished}")?;
+                writeln!(
+                    complaints,
+                    "\nxtask: terminating the test binary: no test has finished for {silent_at_most:?}"
+                )?;
+                writeln!(complaints, "xtask: HUNG TESTS: {unfinished}")?;
                 write_logs(&descendants, complaints)?;
                 descendants.end(&news);
                 return Ok(FAILED);
@@ -92,14 +96,14 @@ fn pass_on(mut said: impl Read, to: &Sender<News>) {
     }
 }
 
-/// What the test runner has said of its tests.
+/// Tracks the running tests by parsing the test runner's output.
 #[derive(Default)]
 struct Tests {
-    /// The line that has not ended yet.
+    /// The current output line, which has no newline yet.
     line: Vec<u8>,
-    /// Those that it has called slow.
+    /// Unfinished tests that the runner has reported as slow.
     slow: BTreeSet<String>,
-    /// Where somebody wants to know.
+    /// `Some` if `--timings` was given.
     timings: Option<Timings>,
 }
 
@@ -125,7 +129,8 @@ impl Tests {
         }
     }
 
-    /// Those that are known to run. One test at a time is named before it runs, several once they are slow.
+    /// Returns the tests known to be running. With one thread the runner names a test before it starts; with several,
+    /// only once it is slow.
     fn unfinished(&self) -> Vec<String> {
         let line = String::from_utf8_lossy(&self.line);
         let present = line.strip_prefix("test ").and_then(|rest| rest.split_once(" ... "));
@@ -133,7 +138,8 @@ impl Tests {
     }
 }
 
-/// The ends of the logs that lie where a process of these writes to one: a node that has died has its log there, too.
+/// Writes the end of every log file in the directories that the running processes log to. This includes the logs of
+/// nodes that have crashed.
 fn write_logs(of: &Descendants, to: &mut dyn Write) -> std::io::Result<()> {
     let is_log = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "log");
     let written = of.living().into_iter().filter_map(|process| std::fs::read_link(process.join("fd/1")).ok());
@@ -147,7 +153,7 @@ fn write_logs(of: &Descendants, to: &mut dyn Write) -> std::io::Result<()> {
             let text = String::from_utf8_lossy(&std::fs::read(&log)?).into_owned();
             let lines: Vec<&str> = text.lines().collect();
             let end = lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n");
-            writeln!(to, "----- the end of {} -----\n{end}", log.display())?;
+            writeln!(to, "----- last lines of {} -----\n{end}", log.display())?;
         }
     }
     Ok(())
@@ -170,7 +176,7 @@ mod tests {
         }
         let folder = std::env::temp_dir().join(format!("xtask-hangs-{}", std::process::id()));
         std::fs::create_dir(&folder).unwrap();
-        let this = "watched::tests::a_test_that_hangs_is_ended_and_named_with_the_logs_of_its_nodes";
+        let this = "watchdog::tests::a_test_that_hangs_is_ended_and_named_with_the_logs_of_its_nodes";
         let (mut out, mut complaints) = (Vec::new(), Vec::new());
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["--exact", this, "--test-threads=1"]).env(HANGS, &folder);
@@ -179,7 +185,7 @@ mod tests {
         let (out, complaints) = (String::from_utf8(out).unwrap(), String::from_utf8(complaints).unwrap());
         assert!(out.contains("running 1 test"), "{out}");
         assert_eq!(code, FAILED);
-        assert!(complaints.contains(&format!("THIS HANGS: {this}")), "{complaints}");
+        assert!(complaints.contains(&format!("HUNG TESTS: {this}")), "{complaints}");
         assert!(complaints.contains("n1.log -----\na node speaks"), "{complaints}");
     }
 

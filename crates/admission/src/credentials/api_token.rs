@@ -1,7 +1,7 @@
-//! Tokens of the management API: how they look, how one is made, and whose one is.
+//! Generates and parses management API tokens.
 //!
-//! A token is `rct_`, its id, `_` and its secret. The secret is long and random, so that its hash needs no salt and no
-//! slow function; the hash alone is stored.
+//! A token has the form `rct_<id>_<secret>`. Only a hash of the secret is stored. The secret is long and random, so the
+//! hash needs no salt or key stretching.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use rand::RngCore as _;
@@ -14,10 +14,10 @@ pub const TOKEN_PREFIX: &str = "rct_";
 
 const ID_BYTES: usize = 8;
 const SECRET_BYTES: usize = 32;
-/// The longest header value that is looked at.
+/// Longer `Authorization` header values are rejected.
 const HEADER_BYTES_MAX: usize = 256;
 
-/// Makes a token.
+/// Generates a random token.
 #[must_use]
 pub fn issue_token() -> IssuedToken {
     let (mut id, mut secret) = ([0_u8; ID_BYTES], [0_u8; SECRET_BYTES]);
@@ -29,7 +29,7 @@ pub fn issue_token() -> IssuedToken {
     IssuedToken { secret_hash: hash(secret.as_bytes()), id, presented }
 }
 
-/// What a header presents: an id, and the hash of the secret.
+/// Parses a Bearer `Authorization` header into the token id and the hash of the secret.
 pub(crate) fn presented(authorization: &[u8]) -> Option<(&str, [u8; TOKEN_HASH_BYTES])> {
     if authorization.len() > HEADER_BYTES_MAX {
         return None;
@@ -42,7 +42,7 @@ pub(crate) fn presented(authorization: &[u8]) -> Option<(&str, [u8; TOKEN_HASH_B
     Some((id, hash(secret.as_bytes())))
 }
 
-/// Whether two hashes are equal, in a time that does not depend on where they differ.
+/// Compares two hashes in constant time.
 pub(crate) fn is_same(one: &[u8; TOKEN_HASH_BYTES], other: &[u8; TOKEN_HASH_BYTES]) -> bool {
     let differing = one.iter().zip(other).fold(0_u8, |differing, (a, b)| differing | (a ^ b));
     std::hint::black_box(differing) == 0

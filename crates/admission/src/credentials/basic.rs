@@ -1,4 +1,4 @@
-//! Reads `Authorization: Basic …` (RFC 7617).
+//! Parses `Authorization: Basic …` headers (RFC 7617).
 
 use base64::{
     Engine,
@@ -6,7 +6,7 @@ use base64::{
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
 
-/// Clients exist that leave the padding out.
+/// Accepts Base64 without padding, because some clients omit it.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
@@ -19,8 +19,8 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Reads a whole header value, scheme included; `None` when it is no Basic credentials. The first colon ends the
-    /// user name, the password may hold more; the user name is UTF-8, the password any bytes.
+    /// Parses a header value, including the scheme. Returns `None` if it is not valid Basic credentials. The user name
+    /// is UTF-8 and ends at the first colon. The password may contain any bytes.
     pub(crate) fn parse(header: &[u8]) -> Option<Credentials> {
         let (scheme, rest) = header.split_at_checked(b"basic ".len())?;
         if !scheme.eq_ignore_ascii_case(b"basic ") {
@@ -32,12 +32,10 @@ impl Credentials {
         Some(Credentials { text, colon })
     }
 
-    /// The user name.
     pub(crate) fn username(&self) -> &str {
         std::str::from_utf8(&self.text[..self.colon]).unwrap_or_default()
     }
 
-    /// The password.
     pub(crate) fn password(&self) -> &[u8] {
         &self.text[self.colon + 1..]
     }

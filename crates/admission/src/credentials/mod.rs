@@ -1,4 +1,4 @@
-//! How each kind of credential is read and verified.
+//! Parses and verifies each kind of credential.
 
 pub(crate) mod api_token;
 pub(crate) mod basic;

@@ -7,25 +7,25 @@ use argon2::{
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use rand::RngCore;
 
-/// Memory of one hash, in KiB (OWASP's argon2id choice: 19 MiB, two passes, one lane).
+/// The argon2id memory cost. OWASP recommends 19 MiB, two passes and one lane.
 pub const HASH_MEMORY_KIB: u32 = 19 * 1024;
-/// Passes over that memory.
+/// The argon2id time cost (number of iterations).
 pub const HASH_PASSES: u32 = 2;
-/// Lanes computed side by side.
+/// The argon2id degree of parallelism.
 pub const HASH_LANES: u32 = 1;
 
 const SALT_BYTES: usize = 16;
 const OUTPUT_BYTES: usize = 32;
 
-/// Why a password could not be hashed.
 #[derive(Debug, thiserror::Error)]
 #[error("the password cannot be hashed: {0}")]
 pub struct HashError(String);
 
-/// Hashes a password under a fresh salt. Takes tens of milliseconds and 19 MiB: not for an async thread.
+/// Hashes a password with a new random salt. This takes tens of milliseconds and 19 MiB, so do not call it on an async
+/// thread.
 ///
 /// # Errors
-/// When the password is longer than argon2 takes (4 GiB).
+/// Fails if the password exceeds argon2's limit of 4 GiB.
 pub fn hash_password(password: &[u8]) -> Result<String, HashError> {
     let mut salt = [0_u8; SALT_BYTES];
     rand::rng().fill_bytes(&mut salt);
@@ -37,7 +37,7 @@ pub fn hash_password(password: &[u8]) -> Result<String, HashError> {
     Ok(hash.to_string())
 }
 
-/// A hash in PHC form that is nobody's: verified in the place of an unknown user's, so that it costs the same.
+/// Returns a random PHC hash. It is verified for unknown users, so that they take as long as existing users.
 pub(crate) fn hash_of_nobody() -> String {
     let mut random = [0_u8; SALT_BYTES + OUTPUT_BYTES];
     rand::rng().fill_bytes(&mut random);
@@ -49,7 +49,7 @@ pub(crate) fn hash_of_nobody() -> String {
     )
 }
 
-/// Is this the password of that hash? The parameters are the stored hash's own. Takes tens of milliseconds.
+/// Verifies a password against a stored hash, using that hash's parameters. Takes tens of milliseconds.
 pub(crate) fn is_right(password: &[u8], stored: &str) -> bool {
     let verdict = PasswordHash::new(stored).and_then(|hash| Argon2::default().verify_password(password, &hash));
     match verdict {

@@ -1,17 +1,15 @@
-//! The way back in where no account is left that may do anything: whoever holds the cluster's secret may act as an admin from
-//! a node's own machine. The secret does not travel, and a proof counts for a minute.
+//! Emergency admin access for when no admin user is left. A caller on the node's own machine that knows the cluster
+//! secret may act as an admin. The secret is never sent, and a proof is valid for one minute.
 
 use crate::{credentials::api_token::is_same, scram::hmac};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What every proof begins with.
 const PREFIX: &str = "Bearer rcs_";
 const PURPOSE: &[u8] = b"rollcall: act as an admin, at second ";
-/// How long a proof counts.
 const HOLDS_FOR_S: u64 = 60;
 
-/// The value of the header `Authorization` for calls of the management API in the next minute.
+/// Returns an `Authorization` header value for the management API that is valid for one minute.
 #[must_use]
 pub fn prove_secret(secret: &str) -> String {
     let now = now_s();

@@ -1,5 +1,4 @@
-//! Verifies a password against a user's stored hash: off the async threads, few at once, and with the same work for
-//! users that do not exist.
+//! Verifies passwords on blocking threads with limited concurrency. Unknown users cost the same work as existing users.
 
 use crate::credentials::password;
 use rollcall_contracts::AuthError;
@@ -16,12 +15,10 @@ use tokio::{
     time::timeout,
 };
 
-/// Most attempts that may wait; further ones are refused as unavailable.
+/// The maximum number of queued verifications. Further attempts fail as unavailable.
 pub(crate) const WAITERS_MAX: u64 = 8192;
-/// Longest wait for a turn.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// See the module.
 pub(crate) struct Verification {
     turns: Arc<Semaphore>,
     waiting: AtomicU64,
@@ -29,14 +26,14 @@ pub(crate) struct Verification {
     nobody: Arc<str>,
 }
 
-/// The right to compute one hash.
+/// A permit to compute one password hash.
 pub(crate) struct Turn {
     _permit: OwnedSemaphorePermit,
 }
 
 impl Verification {
     pub(crate) fn new() -> Self {
-        // Each takes one core and 19 MiB for tens of milliseconds.
+        // Each hash uses one core and 19 MiB for tens of milliseconds.
         let at_once = thread::available_parallelism().map_or(1, usize::from);
         Verification {
             turns: Arc::new(Semaphore::new(at_once)),
@@ -46,12 +43,12 @@ impl Verification {
         }
     }
 
-    /// Hashes computed so far.
+    /// Returns the number of hashes computed so far.
     pub(crate) fn hashes(&self) -> u64 {
         self.hashes.load(Ordering::Relaxed)
     }
 
-    /// Waits for a turn, within bounds.
+    /// Waits for a permit. Fails as unavailable if the queue is full or the wait times out.
     pub(crate) async fn turn(&self) -> Result<Turn, AuthError> {
         let _waiting = Waiting::enter(&self.waiting).ok_or(AuthError::Unavailable)?;
         match timeout(TURN_WAIT_MAX, Arc::clone(&self.turns).acquire_owned()).await {
@@ -60,9 +57,9 @@ impl Verification {
         }
     }
 
-    /// Is this the password of that hash? `None` is a user that does not exist: the same work, and never right. The
-    /// turn is given back, to be kept until what was found is remembered; when the caller gives up waiting, it ends
-    /// with the work.
+    /// Verifies a password against the stored hash. For an unknown user (`None`), it does the same work and returns
+    /// false. It also returns the permit, which the caller holds until it has cached the result. If the caller is
+    /// cancelled, the permit is released when hashing finishes.
     pub(crate) async fn is_right(
         &self,
         turn: Turn,
@@ -83,7 +80,7 @@ impl Verification {
     }
 }
 
-/// Counts one waiter for as long as it lives.
+/// Counts one queued verification until it is dropped.
 struct Waiting<'a>(&'a AtomicU64);
 
 impl<'a> Waiting<'a> {

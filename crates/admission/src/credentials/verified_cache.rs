@@ -1,8 +1,8 @@
-//! Credentials that were verified before, so that a request does not cost a password hash.
+//! Caches verified credentials, so that most requests need no password hash.
 //!
-//! Keyed by SHA-256 over a random key of this process and the credentials: nobody can make two credentials meet, and
-//! no password is kept. An entry counts only for the version of the accounts it was verified under; whoever finds an
-//! older one asks whether the user still has the same password hash.
+//! The cache key is a SHA-256 hash of a random per-process key and the credentials. Attackers therefore cannot
+//! construct collisions, and no password is stored. An entry is valid only for the version of the user data that it was
+//! verified against. For an older entry, the caller checks that the user still has the same password hash.
 
 use parking_lot::RwLock;
 use rand::RngCore;
@@ -17,14 +17,13 @@ use std::{
     },
 };
 
-/// Most credentials remembered.
+/// The maximum number of cached credentials.
 pub(crate) const VERIFIED_MAX: usize = 65_536;
 const SHARDS: usize = 16;
 const SHARD_MAX: usize = VERIFIED_MAX / SHARDS;
-/// Entries in use that an insertion passes over before it evicts one all the same.
+/// The maximum number of recently used entries that an insertion skips before it evicts one anyway.
 const SECOND_CHANCES_MAX: usize = 8;
 
-/// What a cached credential is looked up by.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CacheKey([u8; 32]);
 
@@ -34,23 +33,21 @@ impl Hash for CacheKey {
     }
 }
 
-/// A verified credential.
 #[derive(Clone)]
 pub(crate) struct Verified {
     pub(crate) account: Arc<Account>,
-    /// Version of the accounts it holds for.
+    /// The version of the user data for which this entry is valid.
     pub(crate) version: u64,
-    /// The password hash it was verified against.
+    /// The stored hash that the password was verified against.
     pub(crate) password_hash: Arc<str>,
 }
 
-/// What is known of a credential.
+/// The result of a cache lookup.
 pub(crate) enum Remembered {
-    /// It was never verified, or forgotten.
     Nothing,
-    /// It was verified, and users and policies have not changed since.
+    /// Users and policies have not changed since the credential was verified.
     Current(Arc<Account>),
-    /// It was verified under another version of the accounts.
+    /// The credential was verified against a different version of the user data.
     Old(Verified),
 }
 
@@ -62,11 +59,10 @@ struct Entry {
 #[derive(Default)]
 struct Shard {
     entries: HashMap<CacheKey, Entry, BuildHasherDefault<KeyHasher>>,
-    /// Keys in the order they came; may name some that are gone.
+    /// The keys in eviction order. May contain keys that were already removed.
     order: VecDeque<CacheKey>,
 }
 
-/// See the module.
 pub(crate) struct VerifiedCache {
     keyed: Sha256,
     shards: Vec<RwLock<Shard>>,
@@ -74,7 +70,7 @@ pub(crate) struct VerifiedCache {
 
 impl VerifiedCache {
     pub(crate) fn new() -> Self {
-        // One whole block of key, so that its compression is done once.
+        // The key fills exactly one SHA-256 block, so it is compressed only once.
         let mut key = [0_u8; 64];
         rand::rng().fill_bytes(&mut key);
         let mut keyed = Sha256::new();
@@ -82,7 +78,7 @@ impl VerifiedCache {
         VerifiedCache { keyed, shards: (0..SHARDS).map(|_| RwLock::default()).collect() }
     }
 
-    /// The key of an `Authorization` header value.
+    /// Returns the cache key for an `Authorization` header value.
     pub(crate) fn header_key(&self, header: &[u8]) -> CacheKey {
         let mut hash = self.keyed.clone();
         hash.update(b"H");
@@ -90,7 +86,7 @@ impl VerifiedCache {
         CacheKey(hash.finalize().into())
     }
 
-    /// The key of a user name and a password.
+    /// Returns the cache key for a user name and password.
     pub(crate) fn credentials_key(&self, username: &str, password: &[u8]) -> CacheKey {
         let mut hash = self.keyed.clone();
         hash.update(b"C");
@@ -100,7 +96,7 @@ impl VerifiedCache {
         CacheKey(hash.finalize().into())
     }
 
-    /// Looks a credential up. What is current costs one reference count beside the lock.
+    /// Looks up a credential. A current entry costs only a read lock and one reference count increment.
     pub(crate) fn get(&self, key: &CacheKey, version: u64) -> Remembered {
         let shard = self.shard(key).read();
         let Some(entry) = shard.entries.get(key) else { return Remembered::Nothing };
@@ -151,7 +147,7 @@ impl VerifiedCache {
     }
 }
 
-/// The key is a keyed hash already: eight bytes of it are as good as any.
+/// Uses the first eight bytes of a cache key as its hash, because the key is already a keyed hash.
 #[derive(Default)]
 struct KeyHasher(u64);
 

@@ -1,4 +1,4 @@
-//! What of a password is stored for SCRAM-SHA-256 (RFC 5802, 3).
+//! Derives the keys that are stored for SCRAM-SHA-256 (RFC 5802, 3).
 
 use super::SALT_BYTES;
 use hmac::{Hmac, Mac};
@@ -7,11 +7,13 @@ use rand::RngCore;
 use rollcall_cluster::{SCRAM_KEY_BYTES, ScramKeys};
 use sha2::{Digest, Sha256};
 
-/// Rounds of PBKDF2. Whoever stole the keys pays them for each guess, and so does each device at each connect.
+/// The PBKDF2 iteration count. An attacker with stolen keys pays this cost per guess, but each device also pays it per
+/// connect.
 pub(super) const ITERATIONS: u32 = 15_000;
 
-/// The keys of a password under a fresh salt. Takes milliseconds: not for an async thread. Clients prepare their password with
-/// SASLprep (RFC 7677, 3), and so is this one; what that forbids is taken as it is, as other servers do.
+/// Derives the SCRAM keys of a password with a new random salt. This takes milliseconds, so do not call it on an async
+/// thread. The password is normalized with SASLprep, as clients do (RFC 7677, 3). A password that SASLprep rejects is
+/// used unchanged, as in other servers.
 #[must_use]
 pub fn derive_scram_keys(password: &str) -> ScramKeys {
     let mut salt = [0; SALT_BYTES];
@@ -28,7 +30,7 @@ fn derived(password: &str, salt: &[u8], iterations: u32) -> ScramKeys {
 }
 
 pub(crate) fn hmac(key: &[u8], text: &[u8]) -> [u8; SCRAM_KEY_BYTES] {
-    // A key of any length is one.
+    // HMAC accepts keys of any length, so the fallback is never used.
     let mut code = Hmac::<Sha256>::new_from_slice(key).unwrap_or_else(|_| Hmac::new(&Default::default()));
     code.update(text);
     code.finalize().into_bytes().into()

@@ -1,23 +1,23 @@
-//! The messages of a client (RFC 5802, 7), read strictly: what is not as the grammar says is no message.
+//! Parses SCRAM client messages (RFC 5802, 7). Messages that violate the grammar are rejected.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rollcall_cluster::SCRAM_KEY_BYTES;
 
-/// The longest nonce of a client, in bytes.
+/// The maximum length of a client nonce.
 const NONCE_BYTES_MAX: usize = 256;
 
-/// `n,,n=user,r=nonce`.
+/// The client-first message: `n,,n=user,r=nonce`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ClientFirst {
-    /// `n,,` or `y,,`, with an authorization identity where one is named.
+    /// `n,,` or `y,,`, with the authorization identity if the client sent one.
     pub(super) gs2_header: String,
     pub(super) username: String,
     pub(super) nonce: String,
-    /// All behind the header.
+    /// The message without the GS2 header (`client-first-message-bare`).
     pub(super) bare: String,
 }
 
-/// `c=biws,r=nonce,p=proof`.
+/// The client-final message: `c=biws,r=nonce,p=proof`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ClientFinal {
     pub(super) gs2_header: Vec<u8>,
@@ -27,7 +27,7 @@ pub(super) struct ClientFinal {
 }
 
 impl ClientFirst {
-    /// `None` as well for one that wants channel binding, or to act for another user.
+    /// Returns `None` if the message is malformed, requests channel binding, or asks to act as another user.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (flag, rest) = text.split_once(',')?;
         if !matches!(flag, "n" | "y") {
@@ -66,14 +66,14 @@ pub(super) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Printable ASCII without a comma.
+/// Returns true for a nonce of valid length that consists of printable ASCII without commas.
 fn is_nonce(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= NONCE_BYTES_MAX
         && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
 }
 
-/// `=2C` is a comma and `=3D` an equals sign; no other `=` may be in a name.
+/// Decodes `=2C` to a comma and `=3D` to an equals sign. Any other `=` makes the name invalid.
 fn unescaped(text: &str) -> Option<String> {
     let mut parts = text.split('=');
     let mut name = parts.next()?.to_owned();

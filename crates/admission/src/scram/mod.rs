@@ -1,10 +1,9 @@
-//! SCRAM-SHA-256 (RFC 5802, RFC 7677) as a method of MQTT 5's enhanced authentication: the password is proved in both
-//! directions and never sent.
+//! SCRAM-SHA-256 (RFC 5802, RFC 7677) for MQTT 5 enhanced authentication. Both sides authenticate each other, and the
+//! password is never sent. Channel binding is not supported.
 //!
-//! Keys are derived when a password is set, where the node offers the method; a user whose password is older has none and
-//! cannot use it. To the client that looks like a wrong password, as does a user that does not exist: both get a
-//! challenge that nobody can answer, with the same salt at every node, as if there were one. Who asks for a challenge and
-//! does not answer it is counted as one who guessed wrong. Channel binding is not offered.
+//! Keys are derived when a password is set on a node that has SCRAM enabled. A user whose password was set earlier has
+//! no keys and cannot use SCRAM. Such users and unknown users receive a dummy challenge, with the same salt on every
+//! node, and fail as if the password were wrong. An unanswered challenge counts as a failed authentication.
 
 mod keys;
 mod messages;
@@ -27,27 +26,26 @@ use sha2::{Digest, Sha256};
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
-/// Its name in MQTT.
+/// The value of the MQTT Authentication Method property.
 const METHOD: &str = "SCRAM-SHA-256";
-/// The longest message of a client, in bytes.
+/// The maximum size of a client message.
 const MESSAGE_BYTES_MAX: usize = 4096;
-/// Bytes of the server's part of a nonce, before Base64.
+/// The length of the server's part of the nonce, before Base64 encoding.
 const NONCE_BYTES: usize = 18;
-/// Bytes of a salt.
 pub(crate) const SALT_BYTES: usize = 16;
-/// So that nothing else that is made of the cluster's id is ever the same.
+/// Separates dummy salts from all other values that are derived from the cluster id.
 const SALTS_OF_NOBODY: &[u8] = b"rollcall: salts of users without keys for SCRAM-SHA-256";
-/// Users who have no keys: their password has to be set again.
+/// Counts attempts by users without SCRAM keys, whose password must be set again.
 const WITHOUT_KEYS_TOTAL: &str = "rollcall_scram_without_keys_total";
 
-/// See the module.
+/// Authenticates stored users with SCRAM-SHA-256.
 pub struct ScramSha256 {
     shared: Arc<Shared>,
 }
 
 struct Shared {
     admission: Arc<Admission>,
-    /// Of this process: the keys of nobody.
+    /// A random per-process key that is used for users without SCRAM keys.
     nobody: [u8; SCRAM_KEY_BYTES],
     metrics: LinkMetrics,
     without_keys: Counter,
@@ -56,7 +54,7 @@ struct Shared {
 struct Exchange {
     shared: Arc<Shared>,
     client: AuthenticatingClient,
-    /// Under which it tries.
+    /// The name under which failed attempts are counted.
     name: String,
     expects: Expects,
 }
@@ -67,19 +65,19 @@ enum Expects {
     Nothing,
 }
 
-/// What the client has to answer.
+/// The state needed to verify the client-final message.
 struct Challenge {
     username: String,
-    /// `None`: nobody can.
+    /// `None` for a dummy challenge, which always fails.
     keys: Option<ScramKeys>,
     gs2_header: String,
     nonce: String,
-    /// Both first messages, as they are signed.
+    /// The client-first (bare) and server-first messages, which form the start of the signed `AuthMessage`.
     so_far: String,
 }
 
 impl ScramSha256 {
-    /// Over the users of this admission. The metrics recorder must be installed before.
+    /// Creates the authenticator for the users of `admission`. The metrics recorder must already be installed.
     #[must_use]
     pub fn new(admission: Arc<Admission>) -> Self {
         describe_counter!(
@@ -110,7 +108,7 @@ impl AuthenticationExchange for Exchange {
         let text = Some(data).filter(|data| data.len() <= MESSAGE_BYTES_MAX);
         let text = text.and_then(|data| std::str::from_utf8(data).ok()).unwrap_or_default();
         let step = match std::mem::replace(&mut self.expects, Expects::Nothing) {
-            // A client may begin without data and be asked for them (RFC 5802 has it speak first).
+            // The client speaks first in SCRAM (RFC 5802). If it sent no data, an empty challenge prompts it to.
             Expects::First if data.is_empty() => {
                 self.expects = Expects::First;
                 return AuthenticationStep::Continue(Vec::new());
@@ -131,7 +129,7 @@ impl AuthenticationExchange for Exchange {
     }
 }
 
-/// Indistinguishable from a random salt, and the same on every node and after every start.
+/// Returns a salt for a user without keys. It looks random, but is the same on every node and across restarts.
 fn salt_of_nobody(cluster_id: &str, username: &str) -> Vec<u8> {
     let key = hmac(SALTS_OF_NOBODY, cluster_id.as_bytes());
     hmac(&key, username.as_bytes())[..SALT_BYTES].to_vec()
@@ -166,8 +164,8 @@ impl Exchange {
         if user.is_some() && keys.is_none() {
             self.shared.without_keys.increment(1);
             tracing::warn!(
-                "a user without keys for SCRAM-SHA-256 tried it: set the user's password again on a node whose \
-                 auth.authenticators names \"scram\""
+                "a user without SCRAM-SHA-256 keys tried to authenticate with SCRAM: set the user's password \
+                 again on a node that has \"scram\" in auth.authenticators"
             );
         }
         let mut random = [0; NONCE_BYTES];
@@ -190,7 +188,7 @@ impl Exchange {
             return Err(self.rejected());
         }
         let signed = format!("{},{}", challenge.so_far, last.without_proof);
-        // The same work where there are no keys.
+        // Use dummy keys for a user without keys, so that verification takes the same time.
         let nobody = || ScramKeys {
             salt: Vec::new(),
             iterations: 0,
@@ -202,7 +200,7 @@ impl Exchange {
         client_key.iter_mut().zip(last.proof).for_each(|(byte, proof)| *byte ^= proof);
         let is_right: bool = Sha256::digest(client_key).as_slice().ct_eq(&keys.stored_key).into();
         let admission = &self.shared.admission;
-        // Read before the user, so that a deletion in between ends the account.
+        // Read the last deletion before the user, so that a concurrent deletion invalidates the result.
         let created_after = admission.users.last_deletion(&challenge.username);
         // The password may have been changed, or the user deleted, since the challenge.
         let present = admission.users.scram_keys(&challenge.username).filter(|present| *present == keys);

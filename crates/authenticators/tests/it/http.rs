@@ -205,10 +205,10 @@ fn what_cannot_be_asked_is_refused_with_what_to_set() {
     };
     for (change, says) in [
         (&(|s: &mut HttpSettings| s.url = "http://${ClientId}/".into()) as &dyn Fn(&mut HttpSettings), "URL"),
-        (&|s: &mut HttpSettings| s.url = "http://host${ClientId}/".into(), "behind the host"),
+        (&|s: &mut HttpSettings| s.url = "http://host${ClientId}/".into(), "after the host"),
         (&|s: &mut HttpSettings| s.url = "gopher://host/".into(), "http://"),
-        (&|s: &mut HttpSettings| s.url = "http://host/${Who}".into(), "${Who} is no placeholder"),
-        (&|s: &mut HttpSettings| s.headers = vec![("a b".into(), "c".into())], "no name of a header"),
+        (&|s: &mut HttpSettings| s.url = "http://host/${Who}".into(), "${Who} is not a valid placeholder"),
+        (&|s: &mut HttpSettings| s.headers = vec![("a b".into(), "c".into())], "not a valid header name"),
         (&|s: &mut HttpSettings| s.body = vec![("a".into(), "${".into())], "not closed"),
     ] {
         let problem = problem(change);

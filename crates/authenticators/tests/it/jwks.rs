@@ -123,7 +123,7 @@ async fn the_last_good_set_stays_and_before_the_first_nobody_is_judged() {
 
 #[test]
 fn what_cannot_be_fetched_from_is_refused() {
-    for (url, says) in [("keys", "the URL cannot be read"), ("ftp://a/keys", "http://"), ("file:///keys", "http://")] {
+    for (url, says) in [("keys", "the URL is invalid"), ("ftp://a/keys", "http://"), ("file:///keys", "http://")] {
         let fetch = KeyFetch {
             url: url.into(),
             every: Duration::from_secs(60),

@@ -118,7 +118,7 @@ fn blocks_left_out_moved_doubled_or_of_another_backup_do_not_fit() {
     let (_, begin) = BackupWriter::begin(&other);
     let mixed = [&begin, &blocks()[1..].concat()[..]].concat();
     let refused = read(&mixed, 64).unwrap_err().to_string();
-    assert_eq!(refused, "the backup is damaged at the group \"cluster\"; fetch it again, or take another");
+    assert_eq!(refused, "the backup is damaged at the group \"cluster\"; download it again, or create a new one");
     assert_eq!(of(&[0, 1, 2, 3, 4, 4]), Err(BackupFileError::GoesOn));
     assert_eq!(read(&[&written()[..], b"\n"].concat(), 64), Err(BackupFileError::GoesOn));
 }
@@ -129,8 +129,8 @@ fn a_backup_that_was_written_wrongly_is_refused_though_its_checksums_fit() {
     let (before, behind) = writer.group(GroupId(1), LogIndex(1), b"x");
     bytes.extend([&before[..], b"x", &behind].concat());
     let refused = read(&bytes, 64).unwrap_err().to_string();
-    let said = "the backup is not in order: partition-0 comes where the group \"cluster\" belongs; fetch it again, or \
-                take another";
+    let said = "the backup is out of order: expected the group \"cluster\", found partition-0; download it again, or \
+     create a new one";
     assert_eq!(refused, said);
     let (writer, mut bytes) = BackupWriter::begin(&head());
     bytes.extend(writer.end());
@@ -144,8 +144,8 @@ fn what_is_no_backup_or_a_later_one_is_told_as_such() {
     assert_eq!(read(&MAGIC[..4], 64), Err(BackupFileError::Cut));
     let mut later = written();
     later[16] = FORMAT_VERSION + 1;
-    let said =
-        "the backup has format version 3, and this program knows 2: use the release that took it, or a later one";
+    let said = "the backup has format version 3, but this release supports only up to 2; use the release that \
+         created the backup, or a newer one";
     assert_eq!(read(&later, 64).unwrap_err().to_string(), said);
     // A length beyond all bounds is refused before anything is waited for.
     let mut long = written()[..17].to_vec();

@@ -1,5 +1,5 @@
-//! What a publisher and its subscribers know of each other: how much was sent, delivered, acknowledged. What does not
-//! belong here: bytes and sockets.
+//! State shared by publishers and subscribers: counts of sent, delivered and acknowledged messages, used for flow
+//! control.
 
 use crate::latency::Latencies;
 use std::{
@@ -11,36 +11,37 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Bytes at the beginning of each payload: when the message was due, and its publisher.
+/// Size of the header in each payload: the message's scheduled time and its publisher's number.
 pub(super) const STAMP_BYTES: usize = 12;
 
-/// One publisher's messages. Counts are only ever compared with each other, so that no order between them is needed.
+/// Message counters of one publisher. They guard no other data, so relaxed memory ordering is enough.
 #[derive(Debug, Default)]
 pub(super) struct Flow {
     pub(super) sent: AtomicU64,
     pub(super) delivered: AtomicU64,
     pub(super) acknowledged: AtomicU64,
-    /// Something was delivered or acknowledged.
+    /// Notified when a message is delivered or acknowledged.
     pub(super) moved: Notify,
 }
 
-/// The whole measurement, shared by all tasks.
+/// Benchmark state that all publisher and subscriber tasks share.
 pub(super) struct Shared {
     pub(super) begin: Instant,
     pub(super) measured_from: Instant,
-    /// Nothing is sent from here on.
+    /// Publishers stop sending at this time.
     pub(super) end: Instant,
     pub(super) flows: Vec<Flow>,
-    /// Deliveries that each message must make.
+    /// Number of subscribers that must receive each message.
     pub(super) copies: u64,
-    /// Messages of a publisher that may be neither delivered nor acknowledged.
+    /// Maximum messages in flight per publisher. A message is in flight until it is delivered to all subscribers and,
+    /// at QoS 1 and 2, acknowledged.
     pub(super) window: u64,
     pub(super) qos: u8,
     pub(super) payload_bytes: usize,
     measured: Mutex<Measured>,
 }
 
-/// What was seen between `measured_from` and `end`.
+/// Deliveries recorded between `measured_from` and `end`.
 pub(super) struct Measured {
     pub(super) latencies: Latencies,
     pub(super) deliveries: u64,
@@ -63,7 +64,7 @@ impl Shared {
         self.measured.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many messages this publisher may send now.
+    /// Returns how many more messages the publisher's window allows now.
     pub(super) fn room(&self, flow: &Flow) -> u64 {
         let sent = flow.sent.load(Relaxed);
         let delivered = flow.delivered.load(Relaxed) / self.copies;
@@ -71,7 +72,7 @@ impl Shared {
         (done + self.window).saturating_sub(sent)
     }
 
-    /// Messages not yet delivered to all, and acknowledgements not yet there.
+    /// Returns the number of outstanding deliveries and of outstanding acknowledgements, over all publishers.
     pub(super) fn missing(&self) -> (u64, u64) {
         let of = |flow: &Flow| {
             let sent = flow.sent.load(Relaxed);
@@ -81,14 +82,14 @@ impl Shared {
         self.flows.iter().map(of).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
     }
 
-    /// The beginning of a payload.
+    /// Writes the scheduled time and the publisher's number to the start of the payload.
     pub(super) fn stamp(&self, payload: &mut [u8], due: Instant, publisher: u32) {
         let nanoseconds = u64::try_from((due - self.begin).as_nanos()).unwrap_or(u64::MAX);
         payload[..8].copy_from_slice(&nanoseconds.to_be_bytes());
         payload[8..STAMP_BYTES].copy_from_slice(&publisher.to_be_bytes());
     }
 
-    /// When a message was due, and its flow; `None` for a message of somebody else.
+    /// Returns a message's scheduled time and its publisher's counters, or `None` if the payload has no valid header.
     pub(super) fn read(&self, payload: &[u8]) -> Option<(Instant, &Flow)> {
         let (due, rest) = payload.split_first_chunk()?;
         let publisher = u32::from_be_bytes(*rest.first_chunk()?);

@@ -1,4 +1,4 @@
-//! What `rollcall bench publish` reports.
+//! The report of `rollcall bench publish`.
 
 use crate::latency::LatencySummary;
 use serde::Serialize;
@@ -18,14 +18,14 @@ pub(super) struct Report {
     pub(super) payload_bytes: u32,
     pub(super) window: u32,
     pub(super) duration_s: u32,
-    /// Within the measured time.
+    /// Deliveries during the measurement period, excluding the warm-up.
     pub(super) deliveries: u64,
     pub(super) deliveries_per_s: f64,
-    /// Of all sent, warm-up included: not delivered some seconds after the end.
+    /// Deliveries still missing a few seconds after the end. Includes messages sent during the warm-up.
     pub(super) missing: u64,
-    /// Of all sent at QoS 1 and 2: not acknowledged some seconds after the end.
+    /// QoS 1 and 2 messages still unacknowledged a few seconds after the end.
     pub(super) unacknowledged: u64,
-    /// From the moment a message was due to its delivery.
+    /// Latency from a message's scheduled time to its delivery.
     pub(super) latency: LatencySummary,
     pub(super) client_cpu_us_per_delivery: f64,
     pub(super) server_cpu_us_per_delivery: Option<f64>,
@@ -48,9 +48,9 @@ impl Report {
         if (self.missing, self.unacknowledged) != (0, 0) {
             text.push_str(&format!("missing  {} deliveries, {} acknowledgements\n", self.missing, self.unacknowledged));
         }
-        text.push_str(&format!("client   {:.2} us of processor time a delivery\n", self.client_cpu_us_per_delivery));
+        text.push_str(&format!("client   {:.2} us of CPU time per delivery\n", self.client_cpu_us_per_delivery));
         if let Some(cpu_us) = self.server_cpu_us_per_delivery {
-            text.push_str(&format!("servers  {cpu_us:.2} us of processor time a delivery\n"));
+            text.push_str(&format!("servers  {cpu_us:.2} us of CPU time per delivery\n"));
         }
         text
     }

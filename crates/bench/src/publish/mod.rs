@@ -1,8 +1,8 @@
-//! `rollcall bench publish`: messages from publishers to subscribers, in a closed loop or at a fixed rate, over one broker
-//! or from one node to another.
+//! `rollcall bench publish`: sends messages from publishers to subscribers, in a closed loop or at a fixed rate,
+//! through one broker or across two nodes.
 //!
-//! In the closed loop a publisher has at most so many messages under way that are not delivered to all of their
-//! subscribers; so the broker is never asked for more than it gives, and the rate is what it can do.
+//! In a closed loop each publisher limits how many of its messages have not yet reached all subscribers. The broker is
+//! therefore never overloaded, and the measured rate is its maximum throughput.
 
 mod flow;
 mod measured;
@@ -34,28 +34,27 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep_until},
 };
 
-/// Files the process needs beside its connections.
+/// File descriptors that the process needs in addition to its connections.
 const OTHER_FILES: u64 = 64;
-/// From connecting the first client to the first message.
+/// Timeout for one client's TCP connect and CONNACK together.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
-/// What is still under way at the end is waited for so long.
+/// How long to wait after the end for messages that are still in flight.
 const LATE_WITHIN: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(arguments: &BenchPublishArguments) -> Result<(), Failure> {
     let report = runtime::run(arguments.measured.threads, measure(arguments))?;
     report::show(&report, arguments.measured.json, Report::text)?;
     match report.deliveries {
-        0 => Err(Failure::new("nothing was delivered")),
+        0 => Err(Failure::new("no message was delivered")),
         _ => Ok(()),
     }
 }
 
-/// Who talks to whom.
+/// The publishers and subscriptions that a `Shape` requires.
 struct Plan {
     publishers: u32,
-    /// One for each subscriber.
+    /// One topic filter per subscriber.
     filters: Vec<String>,
-    /// Deliveries that each message makes.
     copies: u64,
 }
 
@@ -81,19 +80,21 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
     let connections = u64::from(plan.publishers) + plan.filters.len() as u64;
     if open_files::raise_limit().is_some_and(|limit| limit < connections * 2 + OTHER_FILES) {
         return Err(Failure::new(format!(
-            "{connections} connections are more than the open files allowed (ulimit -n)"
+            "{connections} connections need more open files than the limit allows; raise it with ulimit -n"
         )));
     }
     let payload_bytes = arguments.payload_bytes as usize;
     if payload_bytes < STAMP_BYTES {
-        return Err(Failure::new(format!("--payload-bytes must be at least {STAMP_BYTES}: each message is stamped")));
+        return Err(Failure::new(format!(
+            "--payload-bytes must be at least {STAMP_BYTES}: each payload carries a timestamp and a publisher number"
+        )));
     }
     let to = resolve(&arguments.target).await?;
     let from = match &arguments.subscribe_target {
         Some(target) => resolve(target).await?,
         None => to,
     };
-    // Messages that a broken run left would be taken for those of this one.
+    // Messages queued by an aborted earlier run would otherwise be counted in this run.
     delete_sessions(arguments, &plan, (to, from)).await?;
     let clean = !arguments.persistent;
     let mut subscribers = Vec::with_capacity(plan.filters.len());
@@ -133,10 +134,10 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
     show_progress(&shared, arguments.duration_s, &mut running).await?;
     let (own, servers) = (Usage::own_cpu_us() - own_before, Usage::of(pids)? - servers_before);
     let missing = late(&shared).await;
-    // Everybody holds a receiver until here.
+    // The send cannot fail: `stopped` is a live receiver.
     let _ = stop.send(true);
     while let Some(ended) = running.join_next().await {
-        ended.map_err(|error| Failure::new(format!("a connection's task failed: {error}")))??;
+        ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??;
     }
     delete_sessions(arguments, &plan, (to, from)).await?;
     let measured = shared.measured();
@@ -165,13 +166,13 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
     })
 }
 
-/// The share of one publisher; the shares of all interleave.
+/// Returns one publisher's share of the rate. The schedules are offset so that the publishers take turns.
 fn paced(begin: Instant, rate: NonZeroU32, number: u32, publishers: u32) -> Schedule {
     let phase = Duration::from_secs_f64(f64::from(number) / f64::from(rate.get()));
     Schedule::shared(begin + phase, rate, publishers)
 }
 
-/// Ends the persistent sessions of the publishers and the subscribers, each by a clean one.
+/// Deletes the persistent sessions of all publishers and subscribers by connecting with a clean session.
 async fn delete_sessions(
     arguments: &BenchPublishArguments,
     plan: &Plan,
@@ -195,7 +196,7 @@ async fn open(
     clean: bool,
 ) -> Result<MqttConnection, Failure> {
     let client_id = format!("{}-{name}", arguments.topic_prefix.replace('/', "-"));
-    // No pings are sent: a measurement is shorter than the longest keep-alive, and idle clients cost nothing.
+    // Keep-alive is disabled, so clients need not send pings and idle clients use no CPU time.
     let connect = Connect { clean, ..Connect::new(Version::V311, &client_id) }
         .keep_alive(0)
         .account(arguments.username.as_deref(), arguments.password.as_deref());
@@ -204,7 +205,7 @@ async fn open(
     opened.map_err(|error| Failure::new(format!("{client_id} cannot connect to {target}: {error}")))
 }
 
-/// Waits for the end; a task that ends before it has failed.
+/// Shows progress until the measurement ends. Returns early with the error if a task fails.
 async fn show_progress(
     shared: &Shared,
     duration_s: u32,
@@ -217,7 +218,7 @@ async fn show_progress(
         tokio::select! {
             () = sleep_until(shared.end.into()) => break,
             Some(ended) = running.join_next() => {
-                ended.map_err(|error| Failure::new(format!("a connection's task failed: {error}")))??;
+                ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??;
             }
             _ = ticks.tick(), if !bar.is_hidden() => bar.set_position(shared.measured_from.elapsed().as_secs()),
         }
@@ -226,7 +227,7 @@ async fn show_progress(
     Ok(())
 }
 
-/// Waits for what is under way; what is still missing then.
+/// Waits for messages in flight, then returns the number of deliveries and acknowledgements that are still missing.
 async fn late(shared: &Shared) -> (u64, u64) {
     let mut ticks = interval(Duration::from_millis(20));
     while shared.missing() != (0, 0) && shared.end.elapsed() < LATE_WITHIN {

@@ -1,5 +1,4 @@
-//! The tasks of the measurement: a publisher and a subscriber, each with its connection. What does not belong here: how
-//! many of them there are, and what becomes of the figures.
+//! The publisher and subscriber tasks of `rollcall bench publish`. Each task owns one connection.
 
 use super::flow::Shared;
 use crate::latency::Latencies;
@@ -25,39 +24,33 @@ use tokio::{
     time::timeout_at,
 };
 
-/// Messages written at a time.
+/// Maximum number of messages per socket write.
 const BATCH: u64 = 64;
 
-/// Subscribes and waits until the broker has granted it.
-///
-/// # Errors
-/// When it refuses, or the connection ends.
+/// Subscribes and waits for the SUBACK. Fails unless the broker grants the requested QoS.
 pub(super) async fn subscribe(stream: &mut TcpStream, filter: &str, qos: u8) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::io(format_args!("cannot subscribe to {filter}"), &error);
     let packet = mqtt::subscribe(Version::V311, 1, &[(filter, qos)]);
     stream.write_all(&packet).await.map_err(failed)?;
-    // Exactly a SUBACK of one filter, so that no message behind it is swallowed.
+    // Read exactly the length of a SUBACK for one filter, so that no message after it is consumed.
     let mut suback = [0; 5];
     stream.read_exact(&mut suback).await.map_err(failed)?;
     match suback {
         [kind, 3, 0, 1, granted] if kind == SUBACK << 4 && granted == qos => Ok(()),
-        [kind, 3, 0, 1, code] if kind == SUBACK << 4 => {
-            Err(Failure::new(format!("the broker answered {filter} at QoS {qos} with SUBACK code {code}")))
-        }
-        other => Err(Failure::new(format!("the answer to SUBSCRIBE is no SUBACK: {other:?}"))),
+        [kind, 3, 0, 1, code] if kind == SUBACK << 4 => Err(Failure::new(format!(
+            "the broker did not grant the subscription to {filter} at QoS {qos}: SUBACK code {code}"
+        ))),
+        other => Err(Failure::new(format!("expected a SUBACK in response to SUBSCRIBE, but received {other:?}"))),
     }
 }
 
-/// Takes messages and acknowledges them until told to stop.
-///
-/// # Errors
-/// When the connection fails.
+/// Receives and acknowledges messages until `stopped` is set or the connection fails.
 pub(super) async fn take(
     shared: Arc<Shared>,
     mut stream: TcpStream,
     mut stopped: watch::Receiver<bool>,
 ) -> Result<(), Failure> {
-    let failed = |error: io::Error| Failure::io("a subscriber's connection ended", &error);
+    let failed = |error: io::Error| Failure::io("a subscriber's connection failed", &error);
     let mut frames = Frames::default();
     let mut answers = Vec::new();
     let mut latencies = Latencies::new()?;
@@ -102,10 +95,7 @@ pub(super) async fn take(
     Ok(())
 }
 
-/// Publishes until the end, then waits for what is under way until told to stop.
-///
-/// # Errors
-/// When the connection fails.
+/// Publishes until the measurement ends, then handles acknowledgements until `stopped` is set or the connection fails.
 pub(super) async fn give(
     shared: Arc<Shared>,
     publisher: u32,
@@ -115,7 +105,7 @@ pub(super) async fn give(
     mut stopped: watch::Receiver<bool>,
 ) -> Result<(), Failure> {
     let (mut read, write) = stream.split();
-    // What the reader wants written: the second half of QoS 2.
+    // PUBREL packets (QoS 2) that the read half queues for the write half.
     let releases = Mutex::new(Vec::new());
     let reading = hear(&shared, publisher, &mut read, &releases);
     let writing = send(&shared, publisher, &topic, schedule, write, &releases);
@@ -132,7 +122,7 @@ async fn hear(
     read: &mut ReadHalf<'_>,
     releases: &Mutex<Vec<u8>>,
 ) -> Result<(), Failure> {
-    let failed = |error: io::Error| Failure::io("a publisher's connection ended", &error);
+    let failed = |error: io::Error| Failure::io("a publisher's connection failed", &error);
     let flow = &shared.flows[publisher as usize];
     let mut frames = Frames::default();
     loop {
@@ -161,7 +151,7 @@ async fn send(
     mut write: WriteHalf<'_>,
     releases: &Mutex<Vec<u8>>,
 ) -> Result<(), Failure> {
-    let failed = |error: io::Error| Failure::io("a publisher's connection ended", &error);
+    let failed = |error: io::Error| Failure::io("a publisher's connection failed", &error);
     let flow = &shared.flows[publisher as usize];
     let timer = PreciseTimer::new()?;
     let mut payload = vec![0; shared.payload_bytes];
@@ -185,7 +175,7 @@ async fn send(
             };
             shared.stamp(&mut payload, due, publisher);
             let number = flow.sent.fetch_add(1, Relaxed);
-            // 1 to 65 535, over and over.
+            // Packet identifiers cycle through 1 to 65 535.
             let packet_id = (number % 65_535 + 1) as u16;
             frames::publish(&mut bytes, topic, shared.qos, packet_id, &payload);
         }

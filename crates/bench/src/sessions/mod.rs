@@ -1,5 +1,5 @@
-//! `rollcall bench sessions`: one step in the life of many persistent sessions. Nothing is connected between two steps, so
-//! that the broker can be looked at, killed or restarted there.
+//! `rollcall bench sessions`: runs one lifecycle step for many persistent sessions. No client stays connected between
+//! steps, so the broker can be inspected, killed or restarted in between.
 
 mod steps;
 
@@ -26,10 +26,10 @@ struct Report {
     bench: &'static str,
     step: Step,
     sessions: u32,
-    /// Acknowledged by the broker, or received from it.
+    /// Number of messages that the broker acknowledged (`queue`) or delivered (`resume`).
     messages: u64,
     duration_s: f64,
-    /// Of one session's step, refused connects included.
+    /// Duration of the step per session, including connect retries.
     latency: LatencySummary,
     server_cpu_us_per_session: Option<f64>,
     server_rss_growth_bytes_per_session: Option<f64>,
@@ -65,7 +65,7 @@ async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> 
     }
     let mut latencies = Latencies::new()?;
     while let Some(ended) = workers.join_next().await {
-        latencies.add(&ended.map_err(|error| Failure::new(format!("a connection's task failed: {error}")))??);
+        latencies.add(&ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??);
     }
     bar.finish_and_clear();
     let used = Usage::of(pids)? - before;
@@ -85,7 +85,7 @@ async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> 
     })
 }
 
-/// The step for these sessions, one after the other.
+/// Runs the step sequentially for the sessions in `numbers`.
 async fn work(
     sessions: Arc<Sessions>,
     step: Step,
@@ -97,7 +97,7 @@ async fn work(
         let begin = Instant::now();
         let done = timeout(sessions.within, sessions.take_step(step, number, &mut publisher)).await;
         let failed = |why: String| Failure::new(format!("session {}: {why}", sessions.ids.id(number)));
-        done.map_err(|_| failed(format!("not done within {:?}", sessions.within)))?
+        done.map_err(|_| failed(format!("timed out after {:?}", sessions.within)))?
             .map_err(|error| failed(error.to_string()))?;
         latencies.record(begin.elapsed());
         bar.inc(1);
@@ -111,7 +111,7 @@ impl Report {
         let mut text =
             format!("{sessions} sessions and {messages} messages in {duration_s:.2} s\nsession  {}\n", latency.line());
         if let Some((cpu_us, bytes)) = self.server_cpu_us_per_session.zip(self.server_rss_growth_bytes_per_session) {
-            text.push_str(&format!("servers  {cpu_us:.2} us of processor time and {bytes:.0} bytes a session\n"));
+            text.push_str(&format!("servers  {cpu_us:.2} us of CPU time and {bytes:.0} bytes per session\n"));
         }
         text
     }

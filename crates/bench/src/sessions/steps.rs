@@ -1,4 +1,4 @@
-//! Each step for one session, in MQTT 3.1.1 at QoS 1. The caller bounds its time.
+//! Implements each step for a single session, with MQTT 3.1.1 at QoS 1. The caller applies the timeout.
 
 use crate::{arguments::Step, ids::IdSpace, source_address::source_of};
 use rollcall_client::mqtt::{
@@ -13,12 +13,12 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// Pause before a client that a broker could not serve tries the next.
+/// Delay before a client tries the next broker after a transient connect failure.
 const CONNECT_AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// Unacknowledged messages of one publisher.
+/// Maximum unacknowledged messages per publisher.
 const WINDOW: u16 = 100;
 
-/// All sessions of a measurement, known by their numbers from 0 on.
+/// The sessions of a benchmark, numbered from 0.
 pub(super) struct Sessions {
     pub(super) targets: Vec<SocketAddr>,
     pub(super) ids: IdSpace,
@@ -26,12 +26,12 @@ pub(super) struct Sessions {
     pub(super) payload_bytes: usize,
     pub(super) username: Option<String>,
     pub(super) password: Option<String>,
-    /// For one step of one session.
+    /// Timeout for one step of one session.
     pub(super) within: Duration,
 }
 
 impl Sessions {
-    /// `publisher` is kept from one session to the next.
+    /// Runs the step for one session. The `publisher` connection is reused across sessions.
     pub(super) async fn take_step(&self, step: Step, number: u64, publisher: &mut Option<TcpStream>) -> io::Result<()> {
         let id = self.ids.id(number);
         let topic = format!("bench/{id}");
@@ -91,7 +91,9 @@ impl Sessions {
             while let Some(packet) = frames.next_frame()?.filter(|_| due < self.messages) {
                 let Some((_, id, payload)) = packet.message().filter(|_| packet.kind == PUBLISH) else { continue };
                 if !payload.starts_with(&due.to_be_bytes()) {
-                    return Err(io::Error::other(format!("another message came in place of number {due}")));
+                    return Err(io::Error::other(format!(
+                        "expected message number {due}, but received a different message"
+                    )));
                 }
                 frames::acknowledge(&mut answers, PUBACK, id);
                 due += 1;
@@ -108,12 +110,16 @@ async fn subscribe(mut stream: TcpStream, topic: &str) -> io::Result<()> {
     stream.read_exact(&mut answer).await?;
     match answer {
         [first, 3, 0, 1, 1] if first >> 4 == SUBACK => leave(stream).await,
-        [first, ..] if first >> 4 == PUBLISH => Err(io::Error::other("it has messages already; delete it first")),
-        _ => Err(io::Error::other(format!("{topic} is not granted at QoS 1: {answer:?}"))),
+        [first, ..] if first >> 4 == PUBLISH => {
+            Err(io::Error::other("the session already has queued messages; run the delete step first"))
+        }
+        _ => {
+            Err(io::Error::other(format!("the broker did not grant the subscription to {topic} at QoS 1: {answer:?}")))
+        }
     }
 }
 
-/// Waits for the close: only then is the client away.
+/// Sends DISCONNECT and waits for the broker to close the socket, because only then is the client offline.
 async fn leave(mut stream: TcpStream) -> io::Result<()> {
     stream.write_all(&DISCONNECT).await?;
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)

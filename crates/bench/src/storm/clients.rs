@@ -1,5 +1,5 @@
-//! The clients of a storm: each connects, is dropped, and comes back or stays away. What does not belong here: who asks
-//! about them meanwhile, and what becomes of the figures.
+//! The MQTT clients of a reconnect storm. Each client connects; a dropped client then either reconnects or stays
+//! offline.
 
 use crate::{devices::Devices, latency::Latencies};
 use rand::Rng;
@@ -17,58 +17,52 @@ use tokio::{
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Connect, and stay.
+    /// The clients connect and hold their connections.
     Arrive,
-    /// The drop, and when it was.
+    /// The selected clients reset their connections. Holds the time of the drop.
     Dropped(Instant),
-    /// Leave.
+    /// The benchmark has ended, and the clients disconnect.
     Over,
 }
 
-/// What becomes of a client.
+/// How a client behaves when the connections are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It is not dropped.
     Stays,
-    /// It is dropped and comes back.
     Returns,
-    /// It is dropped and does not come back.
     StaysAway,
 }
 
-/// What all clients share.
+/// State shared by all client tasks.
 pub(super) struct Clients {
     devices: Devices,
-    /// One for each handshake that may be under way.
+    /// Limits the number of connects in flight.
     handshakes: Semaphore,
     pause_max: Duration,
     tally: Mutex<Tally>,
-    /// Notified whenever a count moves; one task waits for it.
+    /// Notified when a client connects or gives up. Only one task waits on it.
     pub(super) moved: Notify,
 }
 
-/// What is counted.
 pub(super) struct Tally {
-    /// Before the drop.
     pub(super) arrival: Round,
-    /// After it.
     pub(super) back: Round,
-    /// From the drop to each client's CONNACK.
+    /// Time from the drop to each client's CONNACK.
     pub(super) back_after: Latencies,
-    /// The latest of those CONNACKs.
+    /// When the most recent reconnect received its CONNACK.
     pub(super) last_back: Option<Instant>,
-    /// Connections that the other side ended although nobody asked for it.
+    /// Number of connections that the broker closed unexpectedly.
     pub(super) lost: u64,
 }
 
-/// All clients connecting once.
+/// Statistics for one wave of connects, either before or after the drop.
 pub(super) struct Round {
     pub(super) connected: u64,
-    /// Of the try that succeeded, from the TCP connection's beginning on.
+    /// Latency of successful attempts, from the start of the TCP connect to the CONNACK.
     pub(super) connack: Latencies,
-    /// Tries that did not, by their CONNACK's code or what came instead.
+    /// Failed attempts, counted by CONNACK code or by the error that occurred instead of a CONNACK.
     pub(super) refused: BTreeMap<String, u64>,
-    /// Clients that were refused permanently.
+    /// Number of clients that were rejected permanently and stopped retrying.
     pub(super) given_up: u64,
 }
 
@@ -77,7 +71,7 @@ impl Round {
         Ok(Round { connected: 0, connack: Latencies::new()?, refused: BTreeMap::new(), given_up: 0 })
     }
 
-    /// Clients that have nothing more to wait for.
+    /// Returns the number of clients that have either connected or given up.
     pub(super) fn settled(&self) -> u64 {
         self.connected + self.given_up
     }
@@ -105,7 +99,7 @@ impl Clients {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One client, from its first CONNECT to its end.
+    /// Runs one client from its first CONNECT until the benchmark ends.
     pub(super) async fn live(&self, number: u64, fate: Fate, mut phase: watch::Receiver<Phase>) {
         let Some(mut connection) = self.connect(number, |tally| &mut tally.arrival).await else { return };
         if fate == Fate::Stays {
@@ -117,7 +111,7 @@ impl Clients {
             self.tally().lost += 1;
             drop(phase.wait_for(|phase| *phase != Phase::Arrive).await);
         }
-        // It may be gone already.
+        // The reset can fail if the broker has already closed the connection.
         let _ = connection.reset();
         let Phase::Dropped(at) = *phase.borrow() else { return };
         if fate == Fate::StaysAway {
@@ -133,7 +127,7 @@ impl Clients {
         self.stay(connection, phase).await;
     }
 
-    /// Until all is over.
+    /// Holds the connection open until the benchmark ends.
     async fn stay(&self, connection: MqttConnection, mut phase: watch::Receiver<Phase>) {
         let over = async move { drop(phase.wait_for(|phase| *phase == Phase::Over).await) };
         if !connection.hold(over).await {
@@ -141,7 +135,7 @@ impl Clients {
         }
     }
 
-    /// Retries until connected or refused permanently.
+    /// Retries until the client is connected or permanently rejected.
     async fn connect(&self, number: u64, round: impl Fn(&mut Tally) -> &mut Round) -> Option<MqttConnection> {
         loop {
             let error = {
@@ -174,7 +168,7 @@ impl Clients {
         }
     }
 
-    /// Each its own, so that those who were refused together do not come back together.
+    /// Returns a random delay, so that clients that were rejected together do not retry together.
     fn pause(&self) -> Duration {
         rand::rng().random_range(self.pause_max / 5..=self.pause_max)
     }

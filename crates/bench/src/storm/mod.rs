@@ -1,5 +1,5 @@
-//! `rollcall bench storm`: many connections are reset in one moment, and their clients come back as devices do, all at once
-//! and with patience. Whoever is asked about them meanwhile is measured as well.
+//! `rollcall bench storm`: resets many connections at once. The clients then reconnect simultaneously and retry on
+//! failure, as real devices do. The benchmark can also measure status queries during the storm.
 
 mod clients;
 mod questions;
@@ -22,11 +22,11 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep, sleep_until, timeout},
 };
 
-/// How long questions are asked before the drop.
+/// How long status queries run before the drop.
 const BEFORE: Duration = Duration::from_secs(2);
-/// How long they go on when all are back.
+/// How long status queries continue after all clients have reconnected.
 const AFTER: Duration = Duration::from_secs(1);
-/// How long the clients may take to leave at the end.
+/// How long to wait for the clients to disconnect at the end.
 const LEAVE_WITHIN: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(arguments: &BenchStormArguments) -> Result<(), Failure> {
@@ -35,16 +35,15 @@ pub(crate) fn run(arguments: &BenchStormArguments) -> Result<(), Failure> {
     let within = arguments.within_s;
     match (&report.returned, &report.status) {
         (Some(Returned { all_back_s: None, back, .. }), _) => {
-            Err(Failure::new(format!("{back} of {} are back within {within} s", report.dropped)))
+            Err(Failure::new(format!("only {back} of {} clients reconnected within {within} s", report.dropped)))
         }
         (None, Some(Asked { all_false_s: None, .. })) => {
-            Err(Failure::new(format!("not all {} are told as offline within {within} s", report.dropped)))
+            Err(Failure::new(format!("not all {} clients were reported offline within {within} s", report.dropped)))
         }
         _ => Ok(()),
     }
 }
 
-/// Runs the whole measurement.
 async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
     let count = u64::from(arguments.count.get());
     let dropped = (count * u64::from(arguments.share)).div_ceil(100);
@@ -81,7 +80,7 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
     let pids = &arguments.measured.server_pid;
     let servers_before = Usage::of(pids)?;
     let dropped_at = Instant::now();
-    // Everybody holds a receiver until the end.
+    // The send cannot fail: `phase` is a live receiver.
     let _ = phase_sender.send(Phase::Dropped(dropped_at));
     let offline = match &questions {
         Some(questions) if arguments.stay_away => {
@@ -89,7 +88,7 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
             until(dropped, within, &bar, || questions.offline(), || questions.moved()).await
         }
         _ => {
-            let bar = progress::bar(dropped, "back");
+            let bar = progress::bar(dropped, "reconnected");
             until(dropped, within, &bar, || clients.tally().back.settled(), || clients.moved.notified()).await;
             None
         }
@@ -143,7 +142,7 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
     })
 }
 
-/// Waits until a count has come to its goal, and gives the moment; nothing where that takes too long.
+/// Waits until `count` reaches `goal` and returns the time at which it did, or `None` on timeout.
 async fn until<Moved: Future<Output = ()>>(
     goal: u64,
     within: Duration,
@@ -168,7 +167,7 @@ async fn until<Moved: Future<Output = ()>>(
     reached
 }
 
-/// A storm of fewer clients than were asked for would be measured as if it were one of all.
+/// Fails unless all clients connected. Otherwise a smaller storm would be reported as one of the requested size.
 fn all_there(clients: &Clients, count: u64) -> Result<(), Failure> {
     let tally = clients.tally();
     match tally.arrival.connected {
@@ -180,11 +179,11 @@ fn all_there(clients: &Clients, count: u64) -> Result<(), Failure> {
     }
 }
 
-/// Waits until the clients have left. Those that still try to come back are not waited for.
+/// Waits for the clients to disconnect. Tasks that are still retrying after the timeout are aborted.
 async fn end(mut tasks: JoinSet<()>) -> Result<(), Failure> {
     let left = timeout(LEAVE_WITHIN, async {
         while let Some(ended) = tasks.join_next().await {
-            ended.map_err(|error| Failure::new(format!("a client's task failed: {error}")))?;
+            ended.map_err(|error| Failure::new(format!("a client task failed: {error}")))?;
         }
         Ok(())
     });

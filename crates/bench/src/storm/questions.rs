@@ -1,5 +1,4 @@
-//! Whether the clients are online, asked at a fixed rate while they are dropped and come back: one id after the other, over
-//! and over.
+//! Sends status queries at a fixed rate during a reconnect storm, cycling through the client ids.
 
 use crate::{
     arguments::{BenchStormArguments, Method},
@@ -23,27 +22,26 @@ use tokio::{
     task::JoinSet,
 };
 
-/// So late a question may start on a machine that is busy otherwise.
+/// On a busy machine a query may start this late without counting as never sent.
 const ABOUT_TO_START: Duration = Duration::from_millis(20);
-/// How long one answer may take.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// One question and what came of it.
+/// The timing and outcome of one status query.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Question {
     pub(super) due: Instant,
-    /// From the moment it was due.
+    /// Time from the query's scheduled start to its completion.
     pub(super) latency: Duration,
     pub(super) outcome: Outcome,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// 200 and `true` or `false`.
+    /// HTTP 200 with `true` or `false` in the body.
     Online(bool),
-    /// Another status.
+    /// An HTTP status other than 200.
     Refused(u16),
-    /// No answer, or none that says it.
+    /// The query received no response, or the body contained neither `true` nor `false`.
     Failed(&'static str),
 }
 
@@ -52,7 +50,7 @@ struct Target {
     template: RequestTemplate,
 }
 
-/// Those who ask, as long as this is held.
+/// Owns the tasks that send status queries. Dropping it aborts them.
 pub(super) struct Questions {
     shared: Arc<Shared>,
     tasks: JoinSet<Result<Vec<Question>, Failure>>,
@@ -65,18 +63,18 @@ struct Shared {
     schedule: Schedule,
     next: AtomicU64,
     offline: Mutex<Offline>,
-    /// Notified whenever one more is offline; one task waits for it.
+    /// Notified when the number of offline clients changes. Only one task waits on it.
     moved: Notify,
 }
 
-/// Whose last answer was `false`.
+/// The clients whose latest status query returned `false`.
 struct Offline {
     by_place: Vec<bool>,
     count: u64,
 }
 
 impl Questions {
-    /// Begins to ask about the first `count` ids.
+    /// Starts querying the status of the first `count` client ids.
     pub(super) async fn start(arguments: &BenchStormArguments, count: u64) -> Result<Questions, Failure> {
         let device = &arguments.device;
         let authorization = device.username.as_ref().map(|u| basic(u, device.password.as_deref().unwrap_or_default()));
@@ -110,39 +108,41 @@ impl Questions {
         Ok(Questions { shared, tasks, stop })
     }
 
-    /// How many were offline when they were asked about last.
+    /// Returns the number of clients that were offline at their latest query.
     pub(super) fn offline(&self) -> u64 {
         self.shared.offline.lock().unwrap_or_else(PoisonError::into_inner).count
     }
 
-    /// Waits until that is another number.
+    /// Waits until the number of offline clients changes.
     pub(super) async fn moved(&self) {
         self.shared.moved.notified().await;
     }
 
-    /// Waits for the answers under way and gives all questions, in the order in which they were due.
+    /// Stops polling, waits for responses in flight, and returns all queries sorted by scheduled time.
     pub(super) async fn finish(mut self) -> Result<Vec<Question>, Failure> {
         let end = Instant::now();
-        // Everybody holds a receiver until here.
+        // The send fails only if all tasks have already exited.
         let _ = self.stop.send(true);
         let mut questions = Vec::new();
         while let Some(ended) = self.tasks.join_next().await {
-            questions.extend(ended.map_err(|error| Failure::new(format!("a connection's task failed: {error}")))??);
+            questions.extend(ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??);
         }
-        // What was due and not even sent waited at least until now; leaving it out would hide the worst of a stall.
+        // A scheduled query that was never sent waited at least until the end. Omitting it would hide the worst part of
+        // a stall.
         questions.extend(self.shared.schedule.untaken(end).filter_map(|due| not_started(due, end)));
         questions.sort_by_key(|question| question.due);
         Ok(questions)
     }
 }
 
-/// A question that was due and had not been sent when all ended, unless it was just about to be.
+/// Returns a failure record for a scheduled query that was never sent, or `None` if it is late by at most
+/// `ABOUT_TO_START`.
 fn not_started(due: Instant, end: Instant) -> Option<Question> {
     let latency = end.saturating_duration_since(due);
     (latency > ABOUT_TO_START).then_some(Question { due, latency, outcome: Outcome::Failed("not_started") })
 }
 
-/// One connection.
+/// Sends scheduled queries on one connection until `stopped` is set.
 async fn ask(shared: Arc<Shared>, number: u32, mut stopped: watch::Receiver<bool>) -> Result<Vec<Question>, Failure> {
     let target = &shared.targets[number as usize % shared.targets.len()];
     let timer = PreciseTimer::new()?;

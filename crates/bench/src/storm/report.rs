@@ -1,4 +1,4 @@
-//! What is reported of a storm.
+//! The report of `rollcall bench storm`.
 
 use super::questions::{Outcome, Question};
 use crate::{
@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Latencies after the drop are also reported for the worst stretch of this length.
+/// Query latencies after the drop are grouped into windows of this length, and the worst window is reported.
 const STRETCH: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize)]
@@ -25,68 +25,67 @@ pub(super) struct Report {
     pub(super) dropped: u64,
     pub(super) inflight: u32,
     pub(super) pause_ms: u32,
-    /// Tries that failed before the drop.
+    /// Connect attempts that failed before the drop.
     pub(super) refused_before: BTreeMap<String, u64>,
-    /// Connections that the other side ended although nobody asked for it.
+    /// Number of connections that the broker closed unexpectedly.
     pub(super) lost: u64,
-    /// Nothing where the clients stay away.
+    /// `None` with `--stay-away`.
     pub(super) returned: Option<Returned>,
-    /// Nothing where nobody asks.
+    /// `None` without `--status-url`.
     pub(super) status: Option<Asked>,
 }
 
-/// How the clients came back.
 #[derive(Debug, Serialize)]
 pub(super) struct Returned {
     pub(super) back: u64,
-    /// From the drop to the last CONNACK; nothing where not all are back.
+    /// Time from the drop to the last CONNACK, or `None` if not all clients reconnected.
     pub(super) all_back_s: Option<f64>,
-    /// From the drop to each client's CONNACK.
+    /// Time from the drop to each client's CONNACK.
     pub(super) back_after: LatencySummary,
-    /// Of the tries that succeeded, from the TCP connection's beginning to the CONNACK.
+    /// Latency of successful attempts, from the start of the TCP connect to the CONNACK.
     pub(super) connack: LatencySummary,
     pub(super) refused_tries: u64,
-    /// By CONNACK code, or by what came instead of one.
+    /// Failed attempts, counted by CONNACK code or by the error that occurred instead of a CONNACK.
     pub(super) refused: BTreeMap<String, u64>,
-    /// Clients that were refused permanently.
+    /// Number of clients that were rejected permanently and stopped retrying.
     pub(super) given_up: u64,
     pub(super) server_cpu_us_per_return: Option<f64>,
 }
 
-/// What the status URL said meanwhile.
+/// Results of the status queries during the storm.
 #[derive(Debug, Serialize)]
 pub(super) struct Asked {
     pub(super) urls: Vec<String>,
     pub(super) rate_per_s: u32,
     pub(super) connections: u32,
-    /// Latencies count from the moment each question was due.
+    /// Query latency before the drop. All latencies count from the query's scheduled time.
     pub(super) before: LatencySummary,
     pub(super) after: LatencySummary,
-    /// p99 of the worst half-second after the drop.
+    /// The p99 latency of the worst half-second after the drop.
     pub(super) worst_half_second_p99_us: f64,
-    /// Other answers than 200, and questions without an answer.
+    /// Counts of responses other than HTTP 200, and of queries without a usable response.
     pub(super) errors: BTreeMap<String, u64>,
-    /// `false` to questions that were due after all clients were back: wrong answers, unless connections were lost.
+    /// Number of queries that returned `false` although they were scheduled after all clients had reconnected. These
+    /// results are wrong unless connections were lost.
     pub(super) false_when_back: Option<u64>,
-    /// Where the clients stay away: when the last `true` came, from the drop on.
+    /// With `--stay-away`: the time from the drop to the last `true` response.
     pub(super) last_true_s: Option<f64>,
-    /// And when each of them had been asked about and was offline; nothing where that did not come.
+    /// With `--stay-away`: the time from the drop until every dropped client had been reported offline, or `None` on
+    /// timeout.
     pub(super) all_false_s: Option<f64>,
 }
 
-/// The moments that questions are judged by.
+/// The key times of a storm, against which the status queries are evaluated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moments {
     pub(super) dropped: Instant,
-    /// When all were back.
     pub(super) back: Option<Instant>,
-    /// When all were offline.
     pub(super) offline: Option<Instant>,
     pub(super) stay_away: bool,
 }
 
 impl Asked {
-    /// `questions` stand in the order in which they were due.
+    /// Summarizes the queries. `questions` must be sorted by scheduled time.
     pub(super) fn new(
         (urls, rate_per_s, connections): (Vec<String>, u32, u32),
         questions: &[Question],
@@ -139,8 +138,8 @@ impl Report {
         if let Some(returned) = &self.returned {
             let dropped = self.dropped;
             text.push_str(&match returned.all_back_s {
-                Some(after) => format!("all {dropped} back {after:.3} s after the drop\n"),
-                None => format!("{} of {dropped} are back\n", returned.back),
+                Some(after) => format!("all {dropped} clients reconnected {after:.3} s after the drop\n"),
+                None => format!("{} of {dropped} clients reconnected\n", returned.back),
             });
             text.push_str(&format!("back     {}\n", returned.back_after.line()));
             text.push_str(&format!("CONNACK  {}\n", returned.connack.line()));
@@ -148,35 +147,35 @@ impl Report {
                 text.push_str(&format!("refused  {}\n", counts(&returned.refused)));
             }
             if let Some(cpu_us) = returned.server_cpu_us_per_return {
-                text.push_str(&format!("servers  {cpu_us:.2} us of processor time a return\n"));
+                text.push_str(&format!("servers  {cpu_us:.2} us of CPU time per reconnect\n"));
             }
         }
         if let Some(asked) = &self.status {
             if let Some(last_true) = asked.last_true_s {
                 text.push_str(&match asked.all_false_s {
                     Some(all) => format!(
-                        "all {} offline: the last `true` came {last_true:.3} s after the drop, and each had been asked about \
+                        "all {} offline: the last `true` arrived {last_true:.3} s after the drop; all were confirmed offline \
                          after {all:.3} s\n",
                         self.dropped
                     ),
-                    None => format!("not all offline: the last `true` came {last_true:.3} s after the drop\n"),
+                    None => format!("not all offline: the last `true` arrived {last_true:.3} s after the drop\n"),
                 });
             }
             text.push_str(&format!("before   {}\n", asked.before.line()));
             text.push_str(&format!("after    {}\n", asked.after.line()));
             text.push_str(&format!(
-                "worst    p99 {:.3} ms in half a second\n",
+                "worst    p99 {:.3} ms in a half-second window\n",
                 asked.worst_half_second_p99_us / 1_000.0
             ));
             if !asked.errors.is_empty() {
                 text.push_str(&format!("errors   {}\n", counts(&asked.errors)));
             }
             if let Some(wrong @ 1..) = asked.false_when_back {
-                text.push_str(&format!("wrong    {wrong} answers were `false` when all were back\n"));
+                text.push_str(&format!("wrong    {wrong} responses were `false` after all clients had reconnected\n"));
             }
         }
         if self.lost > 0 {
-            text.push_str(&format!("lost     {} connections that nobody dropped\n", self.lost));
+            text.push_str(&format!("lost     {} connections were closed unexpectedly\n", self.lost));
         }
         text
     }

@@ -1,9 +1,8 @@
-//! Users, policies or block rules have changed: what of it concerns the connections and sessions of this node.
+//! Applies changes of users, policies and block rules to this node's connections and sessions.
 //!
-//! A connection that may no longer be is closed; a subscription that may no longer be is taken away, and its session is
-//! not notified, since no version of MQTT has a packet for it. What is in a session's queue already was
-//! allowed when it came. What does not belong here: who may what (`admission`), and sessions that are away in their
-//! inboxes (`access/offline.rs`).
+//! A connection that is no longer allowed is closed. A subscription that is no longer allowed is removed silently,
+//! because no MQTT version has a packet for that. Queued messages stay, since they were allowed when they arrived.
+//! `access/offline.rs` checks the offline sessions in inboxes.
 
 pub(crate) mod offline;
 
@@ -24,7 +23,7 @@ use rollcall_types::Epoch;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// Connections that are looked at before other tasks have a turn.
+/// Number of connections or sessions that are checked before yielding to other tasks.
 const RECHECKED_AT_ONCE: usize = 64;
 
 /// Applies changes of users and policies to existing connections and sessions.
@@ -62,7 +61,7 @@ impl AccessEnforcer {
         })
     }
 
-    /// Looks at everybody who is connected here or has a session here. Call it after each change, one call at a time.
+    /// Rechecks all connections and sessions on this node. Call it after each access change, one call at a time.
     pub async fn access_changed(&self) {
         self.changed.notify_one();
         for (done, connection) in self.registry.connections().into_iter().enumerate() {
@@ -90,7 +89,7 @@ impl AccessEnforcer {
         self.limits.count_subscriptions();
     }
 
-    /// Whether this connection may go on, and which of its subscriptions.
+    /// Closes the connection if it is no longer allowed, and otherwise removes its forbidden subscriptions.
     pub(crate) fn recheck(&self, connection: &Arc<Connection>) {
         let (account, client_id) = (&connection.account, &connection.client_id);
         let may_connect = || {
@@ -112,9 +111,9 @@ impl AccessEnforcer {
         }
     }
 
-    /// Ends the session of an account that no longer exists, and frees its client id.
+    /// Ends the session of a user that no longer exists, and frees its client id.
     fn end_revoked_session(&self, session: &Arc<ClientSession>, epoch: Epoch) {
-        // If it cannot be queued, the next CONNECT frees the id (`connect/deleted_users.rs`).
+        // If this write cannot be queued, the next CONNECT frees the id (`connect/deleted_users.rs`).
         drop(self.store.record_session_expiry(&session.client_id, epoch, 0));
         self.sessions.end_session(session);
     }

@@ -1,5 +1,6 @@
-//! The leader of an inbox group holds its sessions against users and policies: after each change, and when it begins to
-//! lead. It takes nothing away before it knows that its accounts are as new as the sessions that it has read.
+//! Checks offline sessions against users and policies. The leader of an inbox group does this after each access change
+//! and when it becomes leader. It removes nothing until its access data is at least as new as the sessions that it
+//! read.
 
 use crate::{
     access::AccessEnforcer, client_session::SessionIdentity, inboxes::queries::answer_if_leader,
@@ -12,22 +13,23 @@ use rollcall_types::InboxGroup;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
-/// How often the groups that this node leads are looked for and counted.
+/// Interval at which this node checks which groups it leads and counts their offline subscriptions.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A node may grant a subscription just before it hears of a change, so a second pass follows the first.
+/// Delay before a second pass, which is needed because a node may grant a subscription just before it learns of a
+/// change.
 const SECOND_PASS_AFTER: Duration = Duration::from_secs(15);
-/// Sessions that are read, and steps that are proposed, at once.
+/// Number of sessions per read, and of concurrent proposals.
 const AT_ONCE: u16 = 64;
 
-/// A pass over a group that left nothing to do.
+/// A check of all sessions in a group that left nothing to do.
 struct Passed {
     access_version: u64,
     again_at: Option<Instant>,
 }
 
 impl AccessEnforcer {
-    /// Looks after the sessions that are away, for ever. `catch_up` gives true once every change of access that was
-    /// acknowledged before its call is in force here.
+    /// Checks offline sessions for as long as it is polled. `catch_up` must return true once this node has applied
+    /// every access change that was acknowledged before the call.
     pub async fn watch_away_sessions<F: Future<Output = bool>>(&self, catch_up: impl Fn() -> F) {
         let mut passes = BTreeMap::<InboxGroup, Passed>::new();
         loop {
@@ -53,7 +55,7 @@ impl AccessEnforcer {
         }
     }
 
-    /// False when something may be left to do.
+    /// Checks all sessions of a group. Returns false if the pass must be repeated.
     async fn recheck_group<F: Future<Output = bool>>(
         &self,
         log: &dyn InboxLog,
@@ -67,7 +69,7 @@ impl AccessEnforcer {
             let Some(last) = sessions.last() else { return is_done };
             after = Some(last.client_id.clone());
             sessions.retain(|session| !self.steps_against(session).is_empty());
-            // A connected one is left to its node, which may die before it acts.
+            // A connected session is left to its node. That node may die before it acts, so the pass is repeated.
             is_done &= sessions.iter().all(|session| session.expires_in_ms.is_some());
             sessions.retain(|session| session.expires_in_ms.is_some());
             if !sessions.is_empty() && !catch_up().await {
@@ -88,19 +90,19 @@ impl AccessEnforcer {
         }
     }
 
-    /// `None` if the step must be tried again.
+    /// Commits one revocation. Returns `None` if it must be retried.
     async fn apply_step(&self, log: &dyn InboxLog, group: InboxGroup, step: Housekeeping) -> Option<Outcome> {
-        // The client id is freed first: after a failure, only the inbox shows that this is still to do.
+        // Free the client id first: after a failure, only the remaining inbox shows that work is left.
         if let Housekeeping::Delete(client_id, epoch) = &step {
             self.store.record_session_expiry(client_id, *epoch, 0).ok()?.await.ok()?;
         }
         log.housekeep(group, step).await.ok()
     }
 
-    /// What the session loses by the accounts as they are known here.
+    /// Returns the steps that delete the session or revoke its subscriptions, according to this node's access data.
     fn steps_against(&self, session: &SessionView) -> Vec<Housekeeping> {
         let SessionView { client_id, epoch, username, identity, subscriptions, .. } = session;
-        // One that cannot be read is checked when its client returns.
+        // A session whose identity cannot be decoded is checked when its client reconnects.
         let Some(SessionIdentity { account, source }) = SessionIdentity::from_bytes(username, identity) else {
             return Vec::new();
         };

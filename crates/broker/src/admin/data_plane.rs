@@ -1,4 +1,4 @@
-//! What the HTTP data plane asks: messages of publishers that have no connection, by the same way as all others.
+//! Implements the HTTP data plane: publishing without an MQTT connection, and changing a client's keep-alive.
 
 use crate::{admin::clients::ClientAdmin, publish::Publisher};
 use async_trait::async_trait;
@@ -20,7 +20,8 @@ impl HttpDataPlane {
 
 #[async_trait]
 impl DataPlane for HttpDataPlane {
-    /// Who hears the answer hears it for QoS 0, too, so a message with RETAIN is committed whatever its QoS.
+    /// Publishes a message. HTTP callers get the outcome for QoS 0 too, so a retained message is committed first at
+    /// every QoS.
     async fn publish(self: Arc<Self>, from: HttpPublisher, message: Message) -> Result<PublishTaken, PublishError> {
         self.publisher.publish_without_connection(from, message).await
     }

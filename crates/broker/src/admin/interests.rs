@@ -1,6 +1,6 @@
-//! Who wants which messages, on this node and on all: pages in the order of filters, put together from those of each
-//! node and each inbox group. Route announcements would not do: they name no members, and a node that has just started
-//! knows nothing of the others.
+//! Lists the cluster's subscriptions in pages sorted by filter, merged from the pages of every node and inbox group.
+//! Route announcements are not sufficient for this: they do not list members, and a node that has just started has not
+//! received them yet.
 
 use crate::{
     client_session::ClientSession,
@@ -23,23 +23,23 @@ use rollcall_routing::split_shared;
 use rollcall_types::{InboxGroup, NodeId};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Bytes of filters and ids at which a node's part of a page ends; it may pass this by its last filter.
+/// Size limit for the filters and client ids in one node's page. The last filter may exceed it.
 const PART_BYTES: usize = 512 * 1024;
 
-/// Filters put together from several nodes and inbox groups.
+/// Merges the filters from several nodes and inbox groups into one page.
 #[derive(Default)]
 struct Gathered {
     by_filter: BTreeMap<String, Subscribers>,
-    /// Beyond this filter, somebody's list is incomplete.
+    /// The last filter up to which the lists of all sources are complete.
     horizon: Option<String>,
     silent_groups: Vec<InboxGroup>,
 }
 
-/// Of one filter.
+/// The subscribers of one filter.
 #[derive(Default)]
 struct Subscribers {
     on_nodes: Vec<InterestAt>,
-    /// By the node of their last connection.
+    /// Subscribers in inboxes, grouped by the node of their last connection.
     in_inboxes: BTreeMap<NodeId, InterestAt>,
     more_members: bool,
 }
@@ -60,7 +60,7 @@ impl InterestQueries {
         })
     }
 
-    /// The next filters of this node, and whether there are more.
+    /// Returns the next page of this node's filters, and whether more follow.
     pub(super) fn interests_here(
         &self,
         prefix: &str,
@@ -88,7 +88,7 @@ impl InterestQueries {
 
     fn members_here(&self, whole: &str) -> Vec<MemberHere> {
         let group: Arc<str> = whole.into();
-        // Looked at one by one, not under the lock of all subscriptions.
+        // Each session is inspected separately, without holding the lock of the subscription table.
         let member = |session: Arc<ClientSession>| MemberHere {
             client_id: session.client_id.clone(),
             connected: session.is_held(),
@@ -127,7 +127,7 @@ impl Interests for InterestQueries {
     }
 }
 
-/// The next filters of an inbox group, and whether there are more; `None` when it does not answer.
+/// Returns the next page of an inbox group's filters and whether more follow, or `None` if the group does not respond.
 async fn filters_of(
     log: &dyn InboxLog,
     group: InboxGroup,
@@ -139,7 +139,7 @@ async fn filters_of(
         log.query(group, Query::Filters { prefix: question.prefix.clone(), after: after.to_owned(), most, members })
     };
     let Ok((_, Answer::Filters(filters))) = ask(&question.after, most, members).await else { return None };
-    // A short page may have been cut by its bytes.
+    // A short page may have been cut by the byte limit, so query for one more filter.
     let more = match filters.last() {
         Some(last) => ask(&last.filter, 1, 0).await.ok()?.1 != Answer::Filters(Vec::new()),
         None => false,
@@ -177,7 +177,7 @@ impl Gathered {
         }
     }
 
-    /// After all nodes, which have counted the connected sessions.
+    /// Adds an inbox group's page. Call it after adding all nodes, whose pages count the connected sessions.
     fn add_inboxes(&mut self, filters: Vec<FilterUse>, more: bool) {
         self.cut_behind(filters.last().filter(|_| more).map(|last| &last.filter));
         for FilterUse { filter, away, members } in filters {
@@ -194,7 +194,7 @@ impl Gathered {
                 let lag = lag as usize;
                 let mut named = subscribers.on_nodes.iter_mut().flat_map(|at| &mut at.members);
                 match named.find(|named| named.client_id == client_id) {
-                    // Its node has read only a part of the inbox.
+                    // The member's node has read only part of the inbox, so its lag may be too low.
                     Some(named) => named.lag = named.lag.max(lag),
                     None => subscribers.last_on(node).members.push(InterestedMember { client_id, connected, lag }),
                 }

@@ -1,4 +1,4 @@
-//! Requests that come from operators, HTTP callers and other nodes.
+//! Handles requests from operators, HTTP callers and other nodes.
 
 pub(crate) mod clients;
 pub(crate) mod data_plane;

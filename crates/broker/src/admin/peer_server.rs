@@ -43,10 +43,8 @@ impl PeerServer {
         })
     }
 
-    /// Answers the broker of another node about a session that moves.
-    ///
-    /// # Errors
-    /// A sentence, when the request cannot be read.
+    /// Handles a request from another node's broker and returns the encoded reply. Returns an error message if the
+    /// request is invalid or unsupported.
     pub async fn answer_handover(self: &Arc<Self>, request: &[u8]) -> Result<Bytes, String> {
         match decode(request)? {
             Request::Reserved0 | Request::Reserved2 => Err("unsupported session request".to_owned()),

@@ -1,4 +1,4 @@
-//! The connections that this node did not let in lately, and those of the other nodes.
+//! Records the connections that this node rejected recently, and lists those of all nodes.
 
 use crate::{
     peers::{
@@ -17,27 +17,27 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-/// A refusal like one of so many latest is counted there: a device that tries again and again leaves room for others.
+/// Number of recent entries that are searched for a duplicate. Duplicates are merged, so that a retrying device does
+/// not evict other entries.
 const ALIKE_AMONG: usize = 64;
-/// Bytes kept of a client id or user name.
+/// Client ids and user names are truncated to this many bytes.
 const NAME_BYTES_MAX: usize = 256;
 
-/// What is known of a connection that was not let in.
 #[derive(Clone, Debug, Default)]
 pub struct Refused {
-    /// Where it came from.
+    /// The client's network address.
     pub address: String,
-    /// As in CONNECT, where one was read.
+    /// The client id, if a CONNECT was read.
     pub client_id: Option<String>,
-    /// As in CONNECT.
+    /// The user name, if a CONNECT with one was read.
     pub username: Option<String>,
-    /// The kind of reason.
+    /// The category of the refusal.
     pub cause: &'static str,
-    /// A sentence.
+    /// The reason as human-readable text.
     pub why: String,
 }
 
-/// The latest ones last.
+/// A bounded list of recent refusals, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedLately(Mutex<VecDeque<Refusal>>);
 
@@ -52,10 +52,10 @@ impl RefusalLog {
         Arc::new(RefusalLog { peer_client: resources.peer_client.clone(), recent: RefusedLately::default() })
     }
 
-    /// Keeps for a while that a connection was not let in.
+    /// Logs a rejected connection and adds it to the recent refusals.
     pub fn note_refused(&self, refused: Refused) {
         let Refused { address, client_id, username, cause, why } = &refused;
-        tracing::debug!(address, client_id, username, cause, why, "a connection is refused");
+        tracing::debug!(address, client_id, username, cause, why, "refused a connection");
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.recent.note(refused, u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
     }

@@ -1,10 +1,9 @@
-//! Slow consumers: which sessions are pressed, and how long the acknowledgement of a publish waits for them.
+//! Backpressure from slow consumers: tracks congested sessions and delays the acknowledgements of their publishers.
 //!
-//! A session is pressed while a connection serves it and its queue is over half of a limit. Whoever publishes to it at
-//! QoS 1 or 2 is acknowledged later, which slows the publisher down before the queue is full. Nothing else waits: the
-//! message is in the queue, or counted as dropped, before the wait begins. The publisher of client events waits longer for a
-//! client that takes nothing: nobody else waits for it, and what a subscriber has missed it has to read elsewhere. What does not
-//! belong here: the queue and its limits, and the order of acknowledgements.
+//! A session is congested while its client is connected and its queue is above half of a limit. A QoS 1 or 2 publish to
+//! it is acknowledged late, which slows the publisher before the queue fills. Only the acknowledgement waits: the
+//! message is already queued, or counted as dropped. The task that publishes client events waits longer for a stalled
+//! subscriber, because no publishing client is delayed and a subscriber has to fetch missed events separately.
 
 use crate::metrics::Metrics;
 use rollcall_contracts::LeaseGate;
@@ -20,29 +19,29 @@ use std::{
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-/// Longest wait of one acknowledgement, and the time without a message taken after which nobody waits for a session.
+/// Maximum delay of one acknowledgement. A session that is sent no message for this long counts as stuck and no longer
+/// delays acknowledgements.
 const WAIT_MAX: Duration = Duration::from_millis(500);
-/// The time without a message taken after which no client event waits for a session: longer than a client stands still on a
-/// machine that is busy, and short enough that one which has died holds up the others once.
+/// A session that is sent no message for this long no longer delays client events. The value exceeds the pauses of a
+/// client on a busy machine, and a dead client delays the other subscribers only once.
 const EVENTS_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Pressed sessions of this node that one acknowledgement waits for; it does not wait for more of them.
+/// Maximum number of congested local sessions that one acknowledgement waits for.
 const WAITED_FOR_MAX: usize = 16;
 
-/// The wait for a queue whose upper half is so many thousandths full.
+/// Returns the acknowledgement delay for a queue whose upper half is `pressure` per mille full.
 pub(crate) fn wait_for_pressure(pressure: u32) -> Duration {
     WAIT_MAX * pressure / 1000 * pressure / 1000
 }
 
-/// The time in which one session is pressed, from the first message that finds it so until it is eased.
+/// One period of congestion of a session, from the first message that detects it until the queue has drained enough.
 #[derive(Debug)]
 pub(crate) struct Spell {
-    /// The limits that decide when it is eased.
+    /// The queue limits that determine when the congestion ends.
     pub(crate) limits: QueueLimits,
-    /// Messages of QoS 0 count, too.
     pub(crate) of_all: bool,
-    /// When the client was last sent a message; at first, the beginning.
+    /// When the client was last sent a message; initially the start of the congestion.
     last_taken_ms: AtomicU64,
-    /// It took nothing for [`WAIT_MAX`]; no acknowledgement waits for it.
+    /// Cancelled when the client was sent nothing for [`WAIT_MAX`]. Acknowledgements then stop waiting for the session.
     stuck: CancellationToken,
     is_stuck: AtomicBool,
     eased: CancellationToken,
@@ -60,12 +59,11 @@ impl Spell {
         }
     }
 
-    /// The client was sent a message.
     pub(crate) fn took(&self, now: BootTime) {
         self.last_taken_ms.store(now.0, Ordering::Relaxed);
     }
 
-    /// Nobody waits any more. Wakes those who do: not to be called under a lock.
+    /// Ends the congestion and wakes all waiters. Do not call it while holding a lock.
     pub(crate) fn end(&self) {
         self.eased.cancel();
     }
@@ -75,7 +73,8 @@ impl Spell {
         u128::from(idle) >= bound.as_millis()
     }
 
-    /// Whether the session took nothing for so long that no acknowledgement waits for it, until it is eased. Counts it once.
+    /// Returns true if the session has stalled for too long to delay acknowledgements. It then stays stuck until the
+    /// congestion ends, and is counted once in the metric.
     fn is_stuck(&self, now: BootTime, metrics: &Metrics) -> bool {
         if self.took_nothing_for(WAIT_MAX, now) && !self.is_stuck.swap(true, Ordering::Relaxed) {
             metrics.sessions_stuck.increment(1);
@@ -84,7 +83,7 @@ impl Spell {
         self.is_stuck.load(Ordering::Relaxed)
     }
 
-    /// Resolves when nothing waits for it any more, an acknowledgement or, with `events`, an event.
+    /// Waits until the congestion ends. Unless `events` is set, also returns when the session becomes stuck.
     async fn is_over(&self, events: bool) {
         tokio::select! {
             () = self.eased.cancelled() => {}
@@ -93,26 +92,27 @@ impl Spell {
     }
 }
 
-/// What who delivers a message wants to know of the session that takes it.
+/// Selects how a delivery checks the receiving session for congestion.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Asked {
-    /// Nothing: nobody waits for it.
+    /// No check, because no acknowledgement waits for this delivery.
     Nothing,
-    /// Whether it is pressed.
+    /// Counts only queued QoS 1 and 2 messages.
     Pressure,
-    /// The same, with the messages of QoS 0.
+    /// Counts all queued messages.
     PressureOfAll,
 }
 
-/// A session that a message found pressed, or made so.
+/// A session that was congested after a delivery.
 #[derive(Debug)]
 pub(crate) struct Pressed {
     pub(crate) spell: Arc<Spell>,
-    /// In thousandths of the upper half of its queue.
+    /// How full the upper half of the queue is, in per mille.
     pub(crate) pressure: u32,
 }
 
-/// The pressed sessions that one message met, and what it weighs where it waits. Costs nothing while there is none.
+/// Collects the congested sessions that one message was delivered to, and tracks the message's queue memory. It does
+/// not allocate until it has something to record.
 #[derive(Debug, Default)]
 pub(crate) struct Slow {
     weighed: Option<Weighed>,
@@ -124,13 +124,12 @@ pub(crate) struct Slow {
 }
 
 impl Slow {
-    /// Also sessions that get the message at QoS 0 are noted, and those that take nothing for longer: for who waits at
-    /// nobody's expense but its own.
+    /// Creates a collector for client events. It also records sessions that receive at QoS 0 and tolerates longer
+    /// stalls, because the wait delays no publishing client.
     pub(crate) fn of_all() -> Self {
         Slow { of_all: true, ..Slow::default() }
     }
 
-    /// What a delivery of this QoS reports about the session that takes it.
     pub(crate) fn asks(&self, qos: QoS) -> Asked {
         match qos {
             _ if self.of_all => Asked::PressureOfAll,
@@ -139,7 +138,7 @@ impl Slow {
         }
     }
 
-    /// One more, unless it is not waited for.
+    /// Records a congested session, unless it has stalled for too long to wait for.
     pub(crate) fn note(&mut self, pressed: Pressed, now: BootTime, metrics: &Metrics) {
         let stuck = pressed.spell.is_stuck(now, metrics);
         let given_up = if self.of_all { pressed.spell.took_nothing_for(EVENTS_WAIT_MAX, now) } else { stuck };
@@ -152,7 +151,7 @@ impl Slow {
         }
     }
 
-    /// Counts one delivery of the message, which itself counts once.
+    /// Charges one delivery to the queue memory. The message itself is charged only once.
     pub(crate) fn weigh(&mut self, message: &Message, memory: &Arc<QueueMemory>) -> Kept {
         self.weighed.get_or_insert_with(|| memory.weigh(message)).keep()
     }
@@ -161,15 +160,15 @@ impl Slow {
         self.spells.is_empty()
     }
 
-    /// How long a publisher on another node is to wait, who cannot see when the sessions are eased. It grows with the
-    /// square of the pressure: a burst that is a little over the half costs next to nothing, and a full queue the whole
-    /// wait.
+    /// Returns the acknowledgement delay for a publisher on another node, which cannot observe the end of the
+    /// congestion. The delay grows with the square of the pressure: it is negligible just above half full and maximal
+    /// for a full queue.
     pub(crate) fn wait_elsewhere(&self) -> Option<Duration> {
         (!self.is_none()).then(|| wait_for_pressure(self.pressure))
     }
 
-    /// The wait of a publisher on this node, or of an event, which begins now: until each session is eased or
-    /// stuck, and no longer than [`WAIT_MAX`].
+    /// Returns a future for a local publisher or an event. It resolves when each session is relieved or stuck, at most
+    /// [`WAIT_MAX`] after this call.
     pub(crate) fn wait_here(
         self,
         lease: Arc<dyn LeaseGate>,
@@ -178,11 +177,11 @@ impl Slow {
         let until = Instant::now() + WAIT_MAX;
         async move {
             for spell in self.spells {
-                // Who comes behind others has often waited long enough.
+                // The congestion has often ended during the wait for earlier sessions or acknowledgements.
                 if spell.eased.is_cancelled() {
                     continue;
                 }
-                // Boxed, so that those take little room.
+                // Boxed to keep the future small when it does not have to wait.
                 if Box::pin(timeout_at(until, spell.is_over(self.of_all))).await.is_err() {
                     spell.is_stuck(lease.now(), &metrics);
                 }

@@ -1,15 +1,15 @@
-//! Live messages of a session that wait until its new subscription has what is retained: what is older comes first, so
-//! that the last a client sees of a topic is the newest. They do not wait for long; what is retained and comes later still is
-//! passed over where something newer went before it. What does not belong here: the session's own queue.
+//! Holds back a session's live messages until a new subscription has received its retained messages, so that the last
+//! message a client sees on a topic is the newest. The hold is time-limited. A retained message that arrives after it
+//! is skipped if a newer message on its topic was already queued.
 
 use rollcall_session::{Delivery, Filled, Offered, Queue, QueueLimits};
 use std::{collections::HashSet, time::Duration};
 use tokio::time::Instant;
 
-/// Topics that are noted while one page is read; with more, the page is read again.
+/// Maximum topics tracked while one page of retained messages is read. Above it, the page is read again.
 const NOTED_MAX: usize = 4096;
 
-/// What waits, and for how many.
+/// Live messages that wait for retained messages, and the number of holds that block them.
 #[derive(Debug)]
 pub(crate) struct HeldBack {
     since: Instant,
@@ -24,44 +24,44 @@ impl Default for HeldBack {
 }
 
 impl HeldBack {
-    /// One more is waited for.
     pub(crate) fn hold(&mut self) {
         self.holds += 1;
     }
 
-    /// Keeps a live message back, within the bounds of a queue.
+    /// Holds back a live message, subject to the queue limits.
     pub(crate) fn keep(&mut self, delivery: Delivery, limits: QueueLimits) -> Offered {
         self.waiting.offer(delivery, limits)
     }
 
-    /// Whether a message of the topic waits here that was retained: what is read of the topic is that one, or an older one.
+    /// Returns true if a held-back message on this topic has the retain flag. The retained store then returns that
+    /// message or an older one.
     pub(crate) fn has_retained(&self, topic: &str) -> bool {
         self.waiting.iter().any(|delivery| delivery.message.retain && delivery.message.topic == topic)
     }
 
-    /// What waits, as the session's queue counts it.
+    /// Returns the size of the held-back messages, measured like the session's queue.
     pub(crate) fn filled(&self, of_all: bool) -> Filled {
         self.waiting.filled(of_all)
     }
 
-    /// How long something is waited for already.
+    /// Returns the time since the first hold began.
     pub(crate) fn waits_for(&self) -> Duration {
         self.since.elapsed()
     }
 
-    /// All that waits, whoever else is waited for.
+    /// Returns all held-back messages, regardless of remaining holds.
     pub(crate) fn into_waiting(mut self) -> Vec<Delivery> {
         std::iter::from_fn(|| self.waiting.pop()).collect()
     }
 
-    /// One less is waited for; whether it was the last.
+    /// Removes one hold. Returns true if it was the last.
     pub(crate) fn let_go(&mut self) -> bool {
         self.holds = self.holds.saturating_sub(1);
         self.holds == 0
     }
 }
 
-/// Topics with a live message that was retained while older ones were being read.
+/// Topics on which a live message with the retain flag was queued while older retained messages were being read.
 #[derive(Debug, Default)]
 pub(crate) struct Overtaken {
     topics: HashSet<String>,
@@ -77,12 +77,13 @@ impl Overtaken {
         }
     }
 
-    /// More topics than are noted: it takes a new beginning.
+    /// Returns true if there were too many topics to track, so the read must start again.
     pub(crate) fn has_lost_count(&self) -> bool {
         self.too_many
     }
 
-    /// Whether a newer message went before; `None` when nobody knows.
+    /// Returns whether a newer message on the topic was queued, or `None` if that is unknown because the set
+    /// overflowed.
     pub(crate) fn has(&self, topic: &str) -> Option<bool> {
         let has = self.topics.contains(topic);
         (has || !self.too_many).then_some(has)

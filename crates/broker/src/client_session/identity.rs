@@ -1,4 +1,5 @@
-//! Who a session was last served to, as the bytes that its inbox keeps: what decides on its subscriptions, and no secret.
+//! Encodes the identity of a session's last client for storage in its inbox. The encoding holds the data needed to
+//! authorize subscriptions, and no secrets.
 
 use crate::client_session::SessionIdentity;
 use rollcall_cluster::{CertificateFields, OwnRules, Policy};
@@ -6,10 +7,10 @@ use rollcall_contracts::{Account, AccountOrigin, FINGERPRINT_BYTES, Role};
 use serde::{Deserialize, Serialize};
 use std::{net::IpAddr, sync::Arc};
 
-/// The first byte.
+/// The format version, stored as the first byte.
 const VERSION: u8 = 1;
 
-/// The user name is not here, since the inbox has it. [`Account::created_after`] follows, if there is one.
+/// Omits the user name, which the inbox already stores. [`Account::created_after`] is appended if it is set.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     #[serde(with = "StoredRole")]
@@ -23,7 +24,7 @@ struct Stored {
     registered_certificate: Option<[u8; FINGERPRINT_BYTES]>,
 }
 
-/// Grows only at its end.
+/// Variants are encoded by position, so add new ones only at the end.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Role")]
 enum StoredRole {
@@ -33,7 +34,7 @@ enum StoredRole {
     Admin,
 }
 
-/// Grows only at its end.
+/// Variants are encoded by position, so add new ones only at the end.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "AccountOrigin")]
 enum StoredOrigin {
@@ -62,7 +63,7 @@ impl SessionIdentity {
         }
     }
 
-    /// `None` for bytes that this release cannot read. The account is fit only for questions about subscriptions.
+    /// Returns `None` if this release cannot decode the bytes. Use the decoded account only to authorize subscriptions.
     pub(crate) fn from_bytes(username: &str, bytes: &[u8]) -> Option<Self> {
         let (stored, rest) = postcard::take_from_bytes::<Stored>(bytes.strip_prefix(&[VERSION])?).ok()?;
         let account = Account {

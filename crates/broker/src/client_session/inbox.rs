@@ -1,5 +1,5 @@
-//! A session whose messages of QoS 1 and 2 are in a replicated inbox. It lasts for one connection, and holds only what that
-//! is about to send.
+//! The local side of a session whose QoS 1 and 2 messages are stored in a replicated inbox. The local session lasts for
+//! one connection and buffers only the messages that are about to be sent.
 
 use crate::client_session::{
     ClientSession, Inner, Served, ease,
@@ -10,30 +10,28 @@ use rollcall_session::{Delivery, InboxStart, QueueLimits, Report, ReportDue, Ses
 use rollcall_types::{ClientId, split_shared};
 use std::sync::{Arc, atomic::Ordering};
 
-/// Messages of one read.
 const READ_MESSAGES: u32 = 256;
-/// Bytes of one read.
 const READ_BYTES: u32 = 128 * 1024;
-/// While so much is read and not sent, nothing more is read.
+/// Reading pauses while the messages that were read but not yet sent reach these limits.
 const READ_AHEAD: QueueLimits = QueueLimits { messages: 128, bytes: 64 * 1024 };
 
-/// What is asked of the group's tasks for this session.
+/// Tracks which work this session has requested from the tasks of its inbox group.
 #[derive(Default)]
 pub(super) struct Reading {
-    /// The inbox may have more.
+    /// The inbox may contain unread messages.
     more: bool,
-    /// It waits for the reader, or its read is under way.
+    /// A read is queued or in flight.
     asked: bool,
-    /// A SUBACK is to come before further messages.
+    /// Reading is paused because a SUBACK must be sent before further messages.
     paused: bool,
     report_asked: ReportDue,
     missed_events: u32,
-    /// It waits in the list of connections with unresolved barriers.
+    /// The connection is in the group's list of unresolved barriers.
     barrier_asked: bool,
 }
 
 impl Inner {
-    /// What it needs and has not asked for yet.
+    /// Returns the reads and reports that the session needs and has not requested yet, and marks them as requested.
     pub(super) fn take_needs(&mut self) -> Needs {
         let Some(cursor) = self.session.inbox() else { return Needs::default() };
         let (reading, due) = (&mut self.reading, cursor.report_due());
@@ -60,7 +58,7 @@ impl ClientSession {
         session.inbox = Some(Box::new(link));
         let inner = session.inner.get_mut();
         (inner.session, inner.served) = (Session::with_inbox(start, expiry_s), served);
-        // The first read is the CONNECT's own.
+        // The CONNECT handler performs the first read itself.
         inner.reading.asked = true;
         session
     }
@@ -80,7 +78,7 @@ impl ClientSession {
         }
     }
 
-    /// Changes the state, and asks for what it then needs.
+    /// Changes the state under the lock, then schedules any inbox work that became necessary.
     fn change<R>(&self, wakes_connection: bool, change: impl FnOnce(&mut Inner) -> R) -> R {
         let mut inner = self.inner.lock();
         let result = change(&mut inner);
@@ -93,12 +91,12 @@ impl ClientSession {
         result
     }
 
-    /// The inbox may have more.
+    /// Records that the inbox may have new messages, and schedules a read if possible.
     pub(crate) fn inbox_changed(&self) {
         self.change(false, |inner| inner.reading.more = true);
     }
 
-    /// Nothing is read for as long as live messages wait for the SUBACK.
+    /// Pauses inbox reads while live messages are held back for a SUBACK.
     pub(crate) fn pause_reading(&self) {
         self.change(false, |inner| inner.reading.paused = inner.held_back.is_some());
     }
@@ -109,7 +107,8 @@ impl ClientSession {
         }
     }
 
-    /// The next read. It ends with [`Self::take_page`] or [`Self::read_again`].
+    /// Starts a read and returns its request. The caller must finish it with [`Self::take_page`] or
+    /// [`Self::read_again`].
     pub(crate) fn begin_read(&self) -> Option<Ask> {
         let reader = Reader::Connection(self.inbox.as_ref()?.attachment);
         let mut inner = self.inner.lock();
@@ -118,12 +117,12 @@ impl ClientSession {
         Some(Ask { reader, from, messages: READ_MESSAGES, bytes: READ_BYTES })
     }
 
-    /// The read brought nothing.
+    /// Ends a read that returned no page, and schedules another one.
     pub(crate) fn read_again(&self) {
         self.change(false, |inner| (inner.reading.more, inner.reading.asked) = (true, false));
     }
 
-    /// Queues what was read. False when it is not taken now.
+    /// Queues a page read from the inbox. Returns false if the session has ended or reading is paused.
     pub(crate) fn take_page(&self, items: Vec<(u64, Option<Delivery>)>, next: u64, more: bool) -> bool {
         self.change(!items.is_empty(), |inner| {
             let takes = !inner.over && !inner.reading.paused;
@@ -140,7 +139,7 @@ impl ClientSession {
         })
     }
 
-    /// So many events found the inbox full. True when some of them are news.
+    /// Records the total number of events that the full inbox has dropped. Returns true if the number has increased.
     pub(crate) fn note_missed_events(&self, missed: u32) -> bool {
         missed > 0 && std::mem::replace(&mut self.inner.lock().reading.missed_events, missed) < missed
     }
@@ -160,7 +159,7 @@ impl ClientSession {
         });
     }
 
-    /// Later QoS 0 messages wait behind what the inbox holds now.
+    /// Makes later QoS 0 messages wait until the current contents of the inbox have been sent.
     pub(crate) fn place_barrier(&self) {
         let Some(link) = &self.inbox else { return };
         let is_listed = self.change(false, |inner| {
@@ -172,7 +171,7 @@ impl ClientSession {
         }
     }
 
-    /// The barriers that the next answer of the group resolves.
+    /// Returns the number of barriers placed so far, which the next response from the inbox group will resolve.
     pub(crate) fn begin_resolving(&self) -> u64 {
         self.change(false, |inner| {
             inner.reading.barrier_asked = false;
@@ -187,7 +186,8 @@ impl ClientSession {
         });
     }
 
-    /// Ends it on this node, once: what its group is to hear. `ends`: the inbox goes, too.
+    /// Ends the session on this node and returns the detach operation to propose, or `None` if it has already ended. If
+    /// `ends` is set, the operation also deletes the inbox.
     pub(crate) fn close_inbox(&self, ends: bool) -> Option<Operation> {
         let link = self.inbox.as_ref()?;
         let mut inner = self.inner.lock();

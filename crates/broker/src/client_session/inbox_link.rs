@@ -1,4 +1,4 @@
-//! What ties a connection's session to its inbox, and the lists of connections that have something to read or to report.
+//! Links a connection's session to its inbox, and queues the connections that need a read or a progress report.
 
 use parking_lot::Mutex;
 use rollcall_contracts::{InboxLog, Proposed};
@@ -15,11 +15,12 @@ use std::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// One inbox group, as the connections of this node share it. A connection stands in each list at most once.
+/// The state that this node's connections share for one inbox group. A connection appears in each work list at most
+/// once.
 pub(crate) struct GroupLink {
     pub(crate) id: InboxGroup,
     pub(crate) log: Arc<dyn InboxLog>,
-    /// The latest entry that this node has heard of. Reads are at least that new.
+    /// The highest log index of the group that this node has seen. Reads must reflect at least this index.
     pub(crate) heard: AtomicU64,
     pub(crate) to_read: Worklist,
     pub(crate) to_report: Worklist,
@@ -28,29 +29,31 @@ pub(crate) struct GroupLink {
     pub(crate) report_now: Notify,
 }
 
-/// Connections that wait for one task.
+/// A queue of connections that one task processes.
 #[derive(Default)]
 pub(crate) struct Worklist {
     waiting: Mutex<Vec<Attachment>>,
     grew: Notify,
 }
 
-/// One connection at its inbox.
+/// The attachment of one connection to its inbox.
 pub(crate) struct InboxLink {
     pub(crate) group: Arc<GroupLink>,
     pub(crate) attachment: Attachment,
     pub(crate) incarnation: Incarnation,
-    /// Cancelled once the client's latest QoS 2 message is proposed. What must come behind it waits for this.
+    /// Cancelled once the client's latest QoS 2 message is proposed. Operations that must follow that message wait for
+    /// it.
     pub(crate) accepting: Mutex<Option<CancellationToken>>,
     /// How many SUBSCRIBEs of each filter still wait for retained messages.
     pub(crate) copying: Mutex<HashMap<String, usize>>,
-    /// The connection has had a QoS 0 subscription that is not shared, so a topic may change between the inbox and the node.
+    /// True once the connection has had a non-shared QoS 0 subscription. A topic may then switch between delivery
+    /// through the inbox and direct delivery.
     pub(crate) has_qos_0: AtomicBool,
     /// Cancelled once a delayed UNSUBSCRIBE is proposed.
     pub(crate) unsubscribing: Mutex<Option<CancellationToken>>,
 }
 
-/// What a session has come to need since it was last looked at.
+/// The work that a session newly needs from the tasks of its inbox group.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Needs {
     pub(crate) read: bool,
@@ -71,7 +74,7 @@ impl Worklist {
         self.grew.notify_one();
     }
 
-    /// Waits for some, and takes all.
+    /// Waits until the list is not empty, then removes and returns all entries.
     pub(crate) async fn take(&self) -> Vec<Attachment> {
         loop {
             let all = std::mem::take(&mut *self.waiting.lock());
@@ -93,7 +96,8 @@ impl InboxLink {
         self.group.log.propose(self.group.id, self.incarnation, operation)
     }
 
-    /// Resolves when all that was proposed for this connection is applied. False when it may not count.
+    /// Resolves when all earlier proposals of this connection are applied. Returns false if the attachment is stale or
+    /// the proposal failed.
     pub(crate) fn committed(&self) -> impl Future<Output = bool> + Send + use<> {
         let proposed = self.propose(Operation::Progress(vec![self.progress(Report::default())]));
         async move {
@@ -101,7 +105,7 @@ impl InboxLink {
         }
     }
 
-    /// Detaches where no connection came about.
+    /// Detaches from the inbox after a CONNECT that did not result in a connection.
     pub(crate) fn abandon(&self, expiry_s: u32) {
         drop(self.propose(Operation::Detach { progress: self.progress(Report::default()), sent: 0, expiry_s }));
     }
@@ -110,7 +114,7 @@ impl InboxLink {
         Progress { attachment: self.attachment, below, finished, received, released }
     }
 
-    /// Wakes tasks: not to be called under the session's lock.
+    /// Adds the connection to the group's work lists. This wakes tasks, so do not hold the session's lock.
     pub(crate) fn ask_for(&self, needs: Needs) {
         if needs.read {
             self.group.to_read.push(self.attachment);
@@ -123,12 +127,13 @@ impl InboxLink {
         }
     }
 
-    /// One SUBSCRIBE more waits for the retained messages of this filter.
+    /// Records that another SUBSCRIBE waits for the retained messages of this filter.
     pub(crate) fn begin_copies(&self, filter: &str) {
         *self.copying.lock().entry(filter.to_owned()).or_default() += 1;
     }
 
-    /// One less does. After the last, the subscription's bookmark goes.
+    /// Records that one SUBSCRIBE has stopped waiting. After the last one, removes the subscription's retained offset
+    /// from the inbox.
     pub(crate) fn end_copies(&self, filter: &str) {
         let mut copying = self.copying.lock();
         let Some(waiting) = copying.get_mut(filter) else { return };

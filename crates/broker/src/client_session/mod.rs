@@ -1,10 +1,10 @@
-//! One session of this node, as its connection, the subscription table and the registry share it.
+//! One session on this node, shared by its connection, the subscription table and the registry.
 //!
-//! At most one connection holds it at a time. A later one takes it over in one step, with all that waits and is under
-//! way; from then on what the earlier one does no longer touches it. While nobody holds it, it goes on taking messages
-//! until its expiry.
+//! At most one connection is attached at a time. A newer connection takes the session over atomically, with all queued
+//! and in-flight messages; the older connection can no longer change it. An offline session keeps queueing messages
+//! until it expires.
 //!
-//! The lock is held for a few steps of the pure session and nothing else; no other lock is taken under it.
+//! The session lock is held only for a few steps of the session state machine, and no other lock is acquired under it.
 
 pub(crate) mod backpressure;
 pub(crate) mod full_queue;
@@ -34,28 +34,27 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// From so much on that waits for a connected client, what is added counts as memory of the node. Below it, a client takes
-/// what it gets as it comes.
+/// Once a connected client's queue reaches these limits, further messages count toward the node's queue memory. Below
+/// them, the client is assumed to keep up.
 const LIGHT: QueueLimits = QueueLimits { messages: 64, bytes: 64 * 1024 };
 
-/// A session that lives on this node.
 pub(crate) struct ClientSession {
     pub(crate) number: u64,
     pub(crate) client_id: ClientId,
-    /// Whose it is: another account never gets it.
+    /// The user that owns the session. No other user can resume it.
     pub(crate) username: Arc<str>,
-    /// Locked while the session goes from its connection to the store or back, so that it is in one of the two.
+    /// Held while the session moves between the registry and the offline store, so that it is always in one of them.
     pub(crate) place: Mutex<()>,
     pub(crate) inbox: Option<Box<InboxLink>>,
     held: AtomicBool,
-    /// Its client is away, or much waits for it.
+    /// True if the client is offline or has a long queue.
     heavy: AtomicBool,
     inner: Mutex<Inner>,
-    /// Of the last connection that held it.
+    /// The identity of the last attached connection.
     identity: Mutex<Option<SessionIdentity>>,
 }
 
-/// Who a session was last served to: what it may be sent while it has no connection is asked for them.
+/// The user and address of a session's last connection. Permission checks use them while the session is offline.
 #[derive(Clone)]
 pub(crate) struct SessionIdentity {
     pub(crate) account: Arc<Account>,
@@ -66,51 +65,50 @@ pub(crate) struct SessionIdentity {
 struct Inner {
     session: Session,
     reading: inbox::Reading,
-    /// Number of the connection that holds it.
+    /// The number of the attached connection.
     holder: Option<u64>,
     served: Served,
-    /// The last claim of its client that goes on with it, as far as the feed was read.
+    /// The epoch of the latest claim seen in the feed that resumes this session.
     claimed: Epoch,
-    /// It was given to the node with this claim, which has not confirmed it yet.
+    /// Set while the session is exported to another node that has not confirmed the handover yet.
     given: Option<Given>,
-    /// What the claim it is served under said of its expiry, in seconds.
+    /// The session expiry that the attached connection's claim recorded, in seconds.
     claimed_expiry_s: u32,
     kept_until: Option<BootTime>,
     waker: Option<Waker>,
     over: bool,
-    /// Its queue in memory has dropped a message.
+    /// True once the in-memory queue has dropped a message.
     has_overflowed: bool,
     held_back: Option<Box<HeldBack>>,
-    /// While what is retained is being read.
+    /// Set while retained messages are being read.
     overtaken: Option<Box<Overtaken>>,
-    /// Since a message found the session pressed, until it is eased.
+    /// Set while the session is congested.
     pressed: Option<Arc<Spell>>,
 }
 
-/// The last claim that a session was served under.
+/// The claim of a session's most recent connection.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Served {
     pub(crate) epoch: Epoch,
-    /// Of this node, at that time.
+    /// This node's incarnation at the time of the claim.
     pub(crate) incarnation: Incarnation,
 }
 
-/// See [`Inner::given`].
 #[derive(Clone, Copy, Debug)]
 struct Given {
     to: Epoch,
-    /// Messages that were queued since.
+    /// Number of messages queued after the export.
     since: usize,
 }
 
 impl Inner {
-    /// The client was sent a message. The spell that ends with it.
+    /// Records that the client was sent a message. Returns the congestion if it has now ended.
     fn took(&mut self, now: BootTime) -> Option<Arc<Spell>> {
         self.pressed.as_ref()?.took(now);
         self.eased()
     }
 
-    /// The spell that is over, if it is.
+    /// Removes and returns the congestion if the queue has drained enough.
     fn eased(&mut self) -> Option<Arc<Spell>> {
         let spell = self.pressed.as_ref()?;
         let asked = if spell.of_all { Asked::PressureOfAll } else { Asked::Pressure };
@@ -118,34 +116,34 @@ impl Inner {
     }
 }
 
-/// Lets go who waits for a session to be eased; not to be called under its lock.
+/// Wakes the publishers that wait for the congestion to end. Do not call it while holding the session lock.
 fn ease(spell: Option<Arc<Spell>>) {
     if let Some(spell) = spell {
         spell.end();
     }
 }
 
-/// The session is over and takes nothing any more.
+/// The session has ended on this node and accepts no more messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Over;
 
-/// What is to be counted.
+/// Counts that the caller adds to the metrics after polling a session.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Noticed {
-    /// Messages that expired.
+    /// Number of messages that expired.
     pub(crate) expired: usize,
-    /// Times that messages began to wait for the client's acknowledgements.
+    /// Number of times that delivery stalled because the client's in-flight window was full.
     pub(crate) stalls: usize,
 }
 
-/// What becomes of a session whose connection is over.
+/// The state of a session after its connection has closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AfterConnection {
-    /// It ends with it.
+    /// The session ends with the connection.
     Ends,
-    /// It is kept for the client's return.
+    /// The session stays offline until this time.
     KeptUntil(BootTime),
-    /// A later connection holds it.
+    /// A newer connection has taken the session over, or the session has already ended.
     HeldByAnother,
 }
 
@@ -156,7 +154,7 @@ impl ClientSession {
         ClientSession { number, client_id, username, place, inbox: None, held, heavy, inner, identity }
     }
 
-    /// Deliveries of this QoS come through its inbox, and not straight from a publisher.
+    /// Returns true if messages of this QoS arrive through the inbox instead of directly from the publisher.
     pub(crate) fn reads_from_inbox(&self, qos: QoS) -> bool {
         qos > QoS::AtMostOnce && self.has_inbox()
     }
@@ -165,12 +163,12 @@ impl ClientSession {
         *self.identity.lock() = Some(identity);
     }
 
-    /// `None` for one that came from another node and had no connection here yet.
+    /// Returns `None` for a session that moved from another node and has had no connection here yet.
     pub(crate) fn identity(&self) -> Option<SessionIdentity> {
         self.identity.lock().clone()
     }
 
-    /// A connection takes the session, under its claim. False when the session is over or its time is.
+    /// Attaches a connection under its claim. Returns false if the session has ended or expired.
     pub(crate) fn attach(&self, holder: u64, served: Served, terms: LinkTerms, now: BootTime) -> bool {
         let mut inner = self.inner.lock();
         if inner.over || inner.kept_until.is_some_and(|until| now >= until) {
@@ -179,7 +177,7 @@ impl ClientSession {
         inner.claimed_expiry_s = terms.session_expiry_s;
         inner.session.attach(terms);
         inner.holder = Some(holder);
-        // A later claim may have been delivered already.
+        // The feed may already have delivered a later claim.
         (inner.served, inner.claimed, inner.given) = (served, inner.claimed.max(served.epoch), None);
         inner.kept_until = None;
         inner.waker = None;
@@ -191,43 +189,43 @@ impl ClientSession {
         true
     }
 
-    /// The epoch it was last served under, when it may be resumed: it does not end with its connection, and this
-    /// node was not counted out since.
+    /// Returns the epoch of the last connection if the session can be resumed. That requires an unexpired in-memory
+    /// session with a nonzero expiry, from this node's current incarnation.
     pub(crate) fn resumable(&self, serving: Option<Incarnation>, now: BootTime) -> Option<Epoch> {
         let inner = self.inner.lock();
         let lives = !inner.over && inner.session.expiry_s() > 0 && serving == Some(inner.served.incarnation);
         (lives && !self.has_inbox() && inner.kept_until.is_none_or(|until| now < until)).then_some(inner.served.epoch)
     }
 
-    /// For how many seconds it is kept, where that is not what its claim said: the client changed it with its DISCONNECT, or
-    /// the session is over.
+    /// Returns the session expiry in seconds if it differs from the one in the claim, because the client changed it in
+    /// its DISCONNECT or the session has ended.
     pub(crate) fn expiry_unlike_claimed(&self) -> Option<u32> {
         let inner = self.inner.lock();
         let expiry_s = if inner.over && !self.has_inbox() { 0 } else { inner.session.expiry_s() };
         (expiry_s != inner.claimed_expiry_s).then_some(expiry_s)
     }
 
-    /// It has ended, or goes on at another node.
+    /// Returns true if the session has ended or moved to another node.
     pub(crate) fn is_over(&self) -> bool {
         self.inner.lock().over
     }
 
-    /// The epoch it was last served under.
+    /// Returns the epoch of the session's most recent connection.
     pub(crate) fn epoch(&self) -> Epoch {
         self.inner.lock().served.epoch
     }
 
-    /// This node's incarnation then.
+    /// Returns this node's incarnation at the time of the session's most recent connection.
     pub(crate) fn incarnation(&self) -> Incarnation {
         self.inner.lock().served.incarnation
     }
 
-    /// A connection is there. For choosing among sessions only: it may be over a moment later.
+    /// Returns true if a connection is attached. The result may be stale, so use it only to choose among sessions.
     pub(crate) fn is_held(&self) -> bool {
         self.held.load(Ordering::Relaxed)
     }
 
-    /// What is added to its queue counts as memory of the node. May be out of date by a message.
+    /// Returns true if new messages count toward the node's queue memory. The result may lag by one message.
     pub(crate) fn is_heavy(&self) -> bool {
         self.heavy.load(Ordering::Relaxed)
     }
@@ -237,7 +235,7 @@ impl ClientSession {
         !inner.over && inner.holder == Some(connection)
     }
 
-    /// Lends the session to the connection that holds it; `None` to any other.
+    /// Calls the closure with the session state if `connection` is attached, and with `None` otherwise.
     pub(crate) fn lend<R>(&self, connection: u64, to: impl FnOnce(Option<&mut Session>) -> R) -> R {
         let mut inner = self.inner.lock();
         let holds = !inner.over && inner.holder == Some(connection);
@@ -248,8 +246,9 @@ impl ClientSession {
         result
     }
 
-    /// A live message: behind what is retained, if that is on its way. Where the node's memory is full, only in the place of
-    /// others. Returns whether the session is pressed now, if that is waited for.
+    /// Queues a live message, or holds it back while retained messages are pending. If the node's queue memory is full,
+    /// the message can only replace others. Also returns the congestion, if the caller requested a check and the
+    /// session is congested.
     pub(crate) fn deliver(
         &self,
         delivery: Delivery,
@@ -263,12 +262,12 @@ impl ClientSession {
             if inner.over {
                 return Err(Over);
             }
-            // Nothing under this root is ever retained, so there is nothing older to wait for.
+            // Events are never retained, so they have no older messages to wait for.
             let waits = !delivery.message.topic.starts_with(EVENTS_ROOT);
             let within = |filled| if memory_is_full { limits.no_more_than(filled) } else { limits };
             let offered = match inner.held_back.as_mut().filter(|_| waits) {
                 Some(held_back) => {
-                    // Together no more than one queue holds, so that there is room for all of it in the end.
+                    // Both queues share one limit, so that all held-back messages fit when they are released.
                     let limits = within(held_back.filled(true)).beside(inner.session.waiting(false));
                     held_back.keep(delivery, limits)
                 }
@@ -295,7 +294,8 @@ impl ClientSession {
         Ok((offered, pressed))
     }
 
-    /// The next packet for the client, when the caller has room for it. What happened meanwhile is added to `noticed`.
+    /// Polls for the next packet to send, if the caller has capacity for one. Adds expired messages and stalls to
+    /// `noticed`.
     pub(crate) fn poll_outgoing(
         &self,
         connection: u64,
@@ -331,25 +331,25 @@ impl ClientSession {
         Poll::Pending
     }
 
-    /// Messages of a shared subscription that the client has not acknowledged.
+    /// Counts the messages of a shared subscription that the client has not acknowledged.
     pub(crate) fn lag(&self, group: &Arc<str>) -> usize {
         self.inner.lock().session.shared().filter(|one| *one == group).count()
     }
 
-    /// Messages wait for the client of this connection.
+    /// Returns true if the connection is attached and has queued or held-back messages.
     pub(crate) fn owes_messages(&self, connection: u64) -> bool {
         let inner = self.inner.lock();
         let holds = !inner.over && inner.holder == Some(connection);
         holds && (inner.session.has_waiting() || inner.holds_back())
     }
 
-    /// They wait behind what is retained.
+    /// Returns true if the connection is attached and live messages are waiting for retained messages.
     pub(crate) fn holds_back(&self, connection: u64) -> bool {
         let inner = self.inner.lock();
         !inner.over && inner.holder == Some(connection) && inner.holds_back()
     }
 
-    /// The verdict of a QoS 2 publish came after its connection had ended.
+    /// Records the outcome of a QoS 2 publish that completed after its connection had closed.
     pub(crate) fn settle_late(&self, packet_id: std::num::NonZeroU16, accepted: bool) {
         let waker = {
             let mut inner = self.inner.lock();
@@ -363,7 +363,7 @@ impl ClientSession {
         }
     }
 
-    /// The connection is over.
+    /// Detaches a closed connection and starts the session's expiry period.
     pub(crate) fn detach(&self, connection: u64, now: BootTime) -> AfterConnection {
         let mut inner = self.inner.lock();
         if inner.over || inner.holder != Some(connection) {
@@ -381,7 +381,7 @@ impl ClientSession {
         kept_until.map_or(AfterConnection::Ends, AfterConnection::KeptUntil)
     }
 
-    /// Ends the session. Gives back what other members of shared subscriptions should get.
+    /// Ends the session. Returns the shared subscription messages that must go to other members.
     pub(crate) fn end(&self) -> Vec<Delivery> {
         let mut inner = self.inner.lock();
         let spell = inner.pressed.take();
@@ -391,7 +391,7 @@ impl ClientSession {
         orphans
     }
 
-    /// Ends the session if nobody holds it and its time is over; `None` otherwise.
+    /// Ends the session like [`Self::end`] if it is offline and has expired. Otherwise returns `None`.
     pub(crate) fn end_if_due(&self, now: BootTime) -> Option<Vec<Delivery>> {
         let mut inner = self.inner.lock();
         let due = !inner.over && inner.kept_until.is_some_and(|until| now >= until);
@@ -416,11 +416,11 @@ impl ClientSession {
 }
 
 impl Inner {
-    /// What waits in the queue and what will follow into it press together.
+    /// Returns the queue pressure in per mille, counting both queued and held-back messages.
     fn pressure(&self, limits: QueueLimits, asked: Asked) -> u32 {
         let of_all = match asked {
             Asked::Nothing => return 0,
-            // Nobody waits for a client that is away.
+            // An offline client causes no backpressure.
             _ if self.holder.is_none() => return 0,
             Asked::Pressure => false,
             Asked::PressureOfAll => true,

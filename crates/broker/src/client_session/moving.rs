@@ -1,5 +1,5 @@
-//! A session on its way between nodes, as its state changes: what is known of later claims, what is copied, and which of the
-//! two places goes on with it. Who says what to whom is `handover/fetch.rs` and `handover/serve.rs`.
+//! The state changes of a session during a handover between nodes: tracking later claims, export, confirmation and
+//! import. The protocol is in `handover/fetch.rs` and `handover/serve.rs`.
 
 use crate::client_session::{ClientSession, Given, Inner, Served};
 use rollcall_session::{Delivery, QueueLimits, Session, SessionMarks, SessionState};
@@ -7,39 +7,39 @@ use rollcall_types::{BootTime, Epoch, Incarnation};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::Ordering;
 
-/// So long after its connection the verdict of a client's QoS 2 message counts as lost: nobody waits for it any more.
+/// An export stops waiting for the outcome of a client's QoS 2 publish this long after the connection closed.
 const SETTLED_WITHIN_MS: u64 = 30_000;
 
-/// For which claim a session is wanted.
+/// The conditions under which a session belongs to a new claim.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
-    /// The last claim known before it.
+    /// The last known claim before the new one.
     pub(crate) last: Epoch,
-    /// Claims from this one on are later than the one it is for.
+    /// The session's last connection must have an epoch below this one.
     pub(crate) before: Epoch,
-    /// Of this node, if it serves. A session of an earlier one is over: other nodes acknowledged messages without it.
+    /// This node's incarnation, if it is serving. A session from an earlier incarnation is invalid, because other nodes
+    /// acknowledged messages that it never received.
     pub(crate) serving: Option<Incarnation>,
 }
 
-/// A session as another node goes on with it.
+/// The session data that another node needs to resume the session.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Copied {
     pub(crate) state: SessionState,
     pub(crate) marks: SessionMarks,
 }
 
-/// Why there is no copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NotCopied {
-    /// It is not there for this claim.
+    /// This node has no session for the claim.
     Gone,
-    /// A message of its client is still being handed on, and nobody knows yet whether it is received.
+    /// A QoS 2 message from the client is still being dispatched, so its outcome is not known yet.
     NotYet,
 }
 
 impl ClientSession {
-    /// The feed reports that the claim `epoch` followed `after` and did not ask for a clean start: as long as no other node
-    /// has taken the session, it is the one that belongs to it.
+    /// Records a claim from the feed that followed the claim `after` without a clean start. The session belongs to the
+    /// new claim unless another node has fetched it.
     pub(crate) fn claimed(&self, after: Epoch, epoch: Epoch, serving: Incarnation) {
         let mut inner = self.inner.lock();
         if inner.claimed == after && inner.served.incarnation == serving {
@@ -47,13 +47,14 @@ impl ClientSession {
         }
     }
 
-    /// Whether it is the client's session, as far as this node can know.
+    /// Returns true if, as far as this node knows, the session belongs to the new claim.
     pub(crate) fn belongs_to(&self, wanted: Wanted) -> bool {
         self.inner.lock().belongs_to(wanted)
     }
 
-    /// Another node asks for the session. Whoever holds it holds it no more; it goes on taking messages. `None` when it
-    /// cannot move; otherwise the end of its time, where a connection had to leave.
+    /// Detaches the current connection, if any, because another node requests the session. The session keeps queueing
+    /// messages. Returns `None` if it cannot move, `Some(None)` if it was already offline, and otherwise its new expiry
+    /// time.
     pub(crate) fn leave_holder(&self, wanted: Wanted, now: BootTime) -> Option<Option<BootTime>> {
         let mut inner = self.inner.lock();
         let lives = !inner.over && inner.belongs_to(wanted) && inner.session.expiry_s() > 0;
@@ -72,8 +73,8 @@ impl ClientSession {
         Some(Some(until))
     }
 
-    /// What the node with the claim `to` needs to go on with the session, which stays here until that node confirms. May be
-    /// asked again, and returns all there is each time.
+    /// Exports the session for the node that holds the claim `to`. The session stays here until that node confirms. A
+    /// repeated call returns the full state again.
     pub(crate) fn copy(
         &self,
         epoch: Epoch,
@@ -91,8 +92,9 @@ impl ClientSession {
         Ok(copied)
     }
 
-    /// The node with that claim goes on with the session: it is over here. What came by shared subscriptions since it was
-    /// copied, for other members. `None` when it was not given to that claim, or went on here.
+    /// Ends the local session after the node with the claim `to` has imported it. Returns the shared subscription
+    /// messages queued since the export, which must go to other members. Returns `None` if the session was not exported
+    /// for that claim or was resumed here.
     pub(crate) fn confirm(&self, to: Epoch) -> Option<Vec<Delivery>> {
         let mut inner = self.inner.lock();
         let given = inner.given.filter(|given| !inner.over && inner.holder.is_none() && given.to == to)?;
@@ -101,8 +103,8 @@ impl ClientSession {
         Some(inner.session.end_here(given.since))
     }
 
-    /// Goes on with the session of another node; what was collected meanwhile comes behind it. Gives the end of its time and
-    /// how many messages had no room.
+    /// Imports a session from another node and appends the messages queued here in the meantime. Returns the expiry
+    /// time and the number of messages that did not fit.
     pub(crate) fn move_in(
         &self,
         copied: Copied,
@@ -137,7 +139,7 @@ impl Inner {
         if may_settle && self.session.is_handing_on() {
             return Err(NotCopied::NotYet);
         }
-        // What waits behind retained messages moves too: the one who would let it go finds nothing here.
+        // Export the held-back messages too, because the task that would release them will find the session gone.
         let waiting = self.held_back.take().map_or_else(Vec::new, |held_back| held_back.into_waiting());
         for delivery in waiting {
             self.session.offer(delivery, limits, now);

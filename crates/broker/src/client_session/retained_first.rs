@@ -1,24 +1,24 @@
-//! What is retained comes before the live messages of a session: room for it, and who waits for it. What is held back, and the
-//! topics that were overtaken, are in `client_session/held_back.rs`.
+//! Orders a session's retained messages before its live messages, and limits their share of the queue. The supporting
+//! data structures are in `client_session/held_back.rs`.
 
 use crate::client_session::{ClientSession, Inner, Over, ease, held_back::HeldBack};
 use rollcall_session::{Delivery, Filled, Offered, QueueLimits};
 use rollcall_types::BootTime;
 use std::{sync::atomic::Ordering, time::Duration};
 
-/// What became of a retained message.
+/// The result of offering a retained message to a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OfferedRetained {
-    /// It waits.
     Queued,
-    /// Its topic has a newer one, which the client gets or has.
+    /// The message was skipped because the client has received, or will receive, a newer one on the topic.
     Overtaken,
-    /// There is no room for it, or nobody knows whether it is still the newest: read it again later.
+    /// The queue has no capacity, or the message may no longer be the newest. The caller must read it again later.
     NotNow,
 }
 
 impl ClientSession {
-    /// What is retained is read from now on, until [`ClientSession::end_reading`]. What was noted before that is known on.
+    /// Starts tracking superseded topics, until [`ClientSession::end_reading`]. Topics that are already tracked are
+    /// preserved unless the set has overflowed.
     pub(crate) fn read_retained(&self) {
         let mut inner = self.inner.lock();
         if inner.overtaken.as_ref().is_none_or(|overtaken| overtaken.has_lost_count()) {
@@ -26,24 +26,25 @@ impl ClientSession {
         }
     }
 
-    /// Whether the client gets, or has, a newer retained message of the topic, or this one live.
+    /// Returns true if the client has received, or will receive, this topic's retained message or a newer one as a live
+    /// message.
     pub(crate) fn is_overtaken(&self, topic: &str) -> bool {
         self.inner.lock().is_overtaken(topic) == Some(true)
     }
 
-    /// All that was read is queued, or given up.
+    /// Stops tracking superseded topics, after all retained messages that were read are queued or discarded.
     pub(crate) fn end_reading(&self) {
         self.inner.lock().overtaken = None;
     }
 
-    /// There is room for a retained message: in the lower half of the queue, so that they leave the other half to live ones
-    /// and nobody who publishes waits for them.
+    /// Returns true if a retained message fits. Retained messages use only the lower half of the queue, which leaves
+    /// space for live messages and causes no backpressure.
     pub(crate) fn has_room_for_retained(&self, limits: QueueLimits) -> bool {
         self.inner.lock().has_room_for_retained(limits)
     }
 
-    /// A retained message: before all live ones that wait for it. One that a newer message of its topic has overtaken is
-    /// passed over.
+    /// Queues a retained message ahead of the held-back live messages. Skips it if a newer message on its topic has
+    /// superseded it.
     pub(crate) fn deliver_retained(
         &self,
         delivery: Delivery,
@@ -77,7 +78,8 @@ impl ClientSession {
         Ok(OfferedRetained::Queued)
     }
 
-    /// Live messages wait from now on. Each call needs one of [`ClientSession::let_go`]. True when none waited before.
+    /// Starts holding back live messages. Each call needs a matching [`ClientSession::let_go`]. Returns true for the
+    /// first hold.
     pub(crate) fn hold_back(&self) -> bool {
         let mut inner = self.inner.lock();
         let is_first = inner.held_back.is_none();
@@ -85,12 +87,14 @@ impl ClientSession {
         is_first
     }
 
-    /// What is retained is in the queue. What waited for it follows; the number of messages that found no place.
+    /// Releases one hold. After the last hold, queues the held-back messages and returns the number of messages
+    /// dropped.
     pub(crate) fn let_go(&self, limits: QueueLimits, now: BootTime) -> usize {
         self.let_go_if(HeldBack::let_go, limits, now)
     }
 
-    /// Live messages have waited so long that they wait no more, whatever they waited for.
+    /// Releases all holds if live messages have been held back for at least `longest`. Returns the number of messages
+    /// dropped.
     pub(crate) fn let_go_after(&self, longest: Duration, limits: QueueLimits, now: BootTime) -> usize {
         self.let_go_if(|held_back| held_back.waits_for() >= longest, limits, now)
     }
@@ -125,8 +129,8 @@ impl ClientSession {
 }
 
 impl Inner {
-    /// `None` when nobody knows. What was published after the SUBACK may stand in the store already: it comes once, as the
-    /// live message it is.
+    /// Returns `None` if the result is unknown. A message published after the SUBACK may already be in the retained
+    /// store; the client receives it only once, as a live message.
     fn is_overtaken(&self, topic: &str) -> Option<bool> {
         if self.held_back.as_ref().is_some_and(|held_back| held_back.has_retained(topic)) {
             return Some(true);
@@ -140,7 +144,7 @@ impl Inner {
         queued.leaves_room(limits.half()) && (queued + held_back).leaves_room(limits)
     }
 
-    /// A live message into the session's own queue.
+    /// Adds a live message to the session's queue, and records its topic if it supersedes a retained message.
     pub(super) fn queue_live(&mut self, delivery: Delivery, limits: QueueLimits, now: BootTime) -> Offered {
         let Some(overtaken) = self.overtaken.as_mut().filter(|_| delivery.message.retain) else {
             return self.session.offer(delivery, limits, now);

@@ -1,5 +1,5 @@
-//! What a deleted user left behind neither blocks a CONNECT nor is resumed by it, even before the background check
-//! (`access/offline.rs`) has removed it.
+//! Ensures that a deleted user's session neither blocks a CONNECT nor is resumed by it, even before the background
+//! check (`access/offline.rs`) has removed the session.
 
 use crate::{connect::Connector, permissions::Permissions};
 use rollcall_contracts::{ClaimError, ClaimGranted};
@@ -23,7 +23,8 @@ impl Connector {
         result
     }
 
-    /// Frees a client id that is bound only by the session of a deleted user. True if a claim is worth another try.
+    /// Frees a client id that is bound only by the session of a deleted user. Returns true if the claim should be
+    /// retried.
     async fn free_id_of_deleted_user(&self, client_id: &ClientId) -> Option<bool> {
         let holder = self.store.last_claim(client_id.clone()).await.ok()??;
         if holder.online() || self.admission.last_deletion(&holder.username).is_none() {
@@ -35,7 +36,7 @@ impl Connector {
         }) {
             return Some(false);
         }
-        // Also if it changes nothing: the background check may have been faster.
+        // Retry even if this write changes nothing, because the background check may have freed the id first.
         self.store.record_session_expiry(client_id, holder.epoch, 0).ok()?.await.ok().map(|_| true)
     }
 

@@ -1,15 +1,15 @@
-//! Damping of clients that connect again and again: so many connects, or takeovers, of one id a minute.
+//! Limits the connects or takeovers per minute of one client id.
 
 use parking_lot::Mutex;
 use rollcall_types::{BootTime, ClientId};
 use std::collections::HashMap;
 
-/// The window that connects are counted in.
+/// Length of the fixed counting window.
 const WINDOW_MS: u64 = 60_000;
-/// Client ids counted at most; beyond it those not counted yet pass, since a flood of different ids is no flapping.
+/// Maximum number of tracked client ids. Further ids are not limited, because a flood of different ids is not flapping.
 const COUNTED_MAX: usize = 100_000;
 
-/// Counts what each client id does, one kind of thing, in the present window.
+/// Counts one kind of action per client id in the current window.
 #[derive(Debug, Default)]
 pub(crate) struct FlappingLimit {
     window: Mutex<Window>,
@@ -22,12 +22,13 @@ struct Window {
 }
 
 impl FlappingLimit {
-    /// May this client id do it now? If so or not, it is counted. `most` times a minute; 0 = off.
+    /// Counts one attempt and returns true if the client id is within `most` attempts per minute. 0 disables the limit.
     pub(crate) fn admit(&self, client_id: &ClientId, most: u32, now: BootTime) -> bool {
         most == 0 || self.present(now, |counts| count(counts, client_id)) <= most
     }
 
-    /// Was it done `most` times in this minute already? Nothing is counted; 0 = off.
+    /// Returns true if the client id has already made `most` attempts in this minute. Does not count an attempt. 0
+    /// disables the limit.
     pub(crate) fn is_used_up(&self, client_id: &ClientId, most: u32, now: BootTime) -> bool {
         most != 0 && self.present(now, |counts| counts.get(client_id).copied().unwrap_or(0)) >= most
     }
@@ -42,7 +43,7 @@ impl FlappingLimit {
     }
 }
 
-/// Counts once more; how often that makes it, or 0 where there is no room to count.
+/// Increments the client id's count and returns it. Returns 0 if the table has no space for a new id.
 fn count(counts: &mut HashMap<ClientId, u32>, client_id: &ClientId) -> u32 {
     if let Some(times) = counts.get_mut(client_id) {
         *times = times.saturating_add(1);

@@ -1,11 +1,11 @@
-//! A claim held by a connection. Whatever happens to the task that holds it, the claim is given back exactly once.
+//! Guards that release a connection's claim exactly once, even if the task that holds the claim is cancelled.
 
 use crate::{connect::Connector, connection::Connection, metrics::Metrics};
 use rollcall_contracts::{PresenceStore, Recorded};
 use rollcall_types::{ClientId, DisconnectReason, Epoch};
 use std::{fmt, sync::Arc};
 
-/// A claim that no connection holds yet: whoever gives up on it releases it.
+/// A granted claim that no connection holds yet. Dropping it releases the claim.
 pub(crate) struct FreshClaim<'a> {
     store: &'a dyn PresenceStore,
     client_id: ClientId,
@@ -13,7 +13,7 @@ pub(crate) struct FreshClaim<'a> {
     entered: bool,
 }
 
-/// The one owner of a connection's claim. Dropping it without a word counts as a lost connection.
+/// Owns a connection's claim. Dropping it without an explicit release counts as a lost connection.
 pub struct HeldClaim {
     connector: Arc<Connector>,
     connection: Arc<Connection>,
@@ -22,8 +22,8 @@ pub struct HeldClaim {
 }
 
 impl Connector {
-    /// The end of a connection whose socket is closed, or whose client has left: its slot, unless a later connection has
-    /// it; its session, which ends or is kept; then the release, unless the claim is known to be over.
+    /// Cleans up after the socket has closed or the client has sent DISCONNECT. Unregisters the connection unless a
+    /// newer one replaced it, ends or stores the session, and then releases the claim unless it has already ended.
     fn ended(&self, connection: &Arc<Connection>, reason: DisconnectReason) -> Option<Recorded> {
         connection.standing_order.close();
         self.expiries.forget(connection);
@@ -37,13 +37,13 @@ impl Connector {
             return None;
         }
         if let Some(expiry_s) = connection.session.expiry_unlike_claimed() {
-            // Before the release, so that what follows from the end is right. One that is not recorded guards the client
-            // id a while longer than it has to.
+            // Record the expiry before the release, so that the release uses the right value. If this write fails, the
+            // client id only stays reserved longer than necessary.
             let _ = self.store.record_session_expiry(&connection.client_id, connection.epoch, expiry_s);
         }
         let released = self.store.release(connection.client_id.clone(), connection.epoch, reason);
         let Some(detached) = detached else { return Some(released) };
-        // So that a client which has seen the close gets nothing again that it had acknowledged.
+        // Wait for the detach, so that a client that has seen the close is not resent messages that it acknowledged.
         Some(Box::pin(async move {
             detached.await;
             released.await
@@ -61,7 +61,7 @@ impl<'a> FreshClaim<'a> {
         FreshClaim { store, client_id, epoch, entered: false }
     }
 
-    /// A connection holds it from now on.
+    /// Disarms the guard, because a connection now holds the claim.
     pub(crate) fn entered(mut self) {
         self.entered = true;
     }
@@ -80,27 +80,27 @@ impl HeldClaim {
         HeldClaim { connector, connection, session_present, released: false }
     }
 
-    /// The connection behind it.
     #[must_use]
     pub fn connection(&self) -> &Arc<Connection> {
         &self.connection
     }
 
-    /// A session of the client was there and goes on (Session Present).
+    /// Returns the Session Present flag for the CONNACK.
     #[must_use]
     pub fn session_present(&self) -> bool {
         self.session_present
     }
 
-    /// The end. The socket must be closed before: close, then release; never the reverse, unless the client has left.
+    /// Releases the claim. The caller must close the socket first, unless the client has sent DISCONNECT.
     pub fn release(self, reason: DisconnectReason) {
         drop(self.end(reason));
     }
 
-    /// The end of a connection whose client has said DISCONNECT: nothing passes over its socket any more, but it is still
-    /// open. The answer comes once the release is committed; `None` when none is owed. A client that sees the close after
-    /// that finds its end on record wherever it connects next, so that its will stays discarded (MQTT-3.14.4-3).
-    #[must_use = "the socket is to be closed after the answer"]
+    /// Releases the claim after the client's DISCONNECT, while the socket is still open but no longer used. The future
+    /// resolves when the release is committed; `None` means that no release is needed. If the socket is closed after
+    /// that, the client's next CONNECT on any node finds the disconnect recorded, so its will stays discarded
+    /// (MQTT-3.14.4-3).
+    #[must_use = "close the socket only after this future resolves"]
     pub fn release_before_close(self, reason: DisconnectReason) -> Option<Recorded> {
         self.end(reason)
     }

@@ -1,4 +1,4 @@
-//! A connection takes the inbox of its session once its claim is granted, and leaves it at its end.
+//! Attaches a connection to its session's inbox after the claim is granted.
 
 use crate::{
     client_session::{
@@ -33,23 +33,24 @@ use std::{
 use tokio::{runtime::Handle, time::timeout};
 use tokio_util::task::TaskTracker;
 
-/// The beginning of a session that was in a node's memory or in a backup first.
+/// The start epoch of a session that originated in a node's memory or in a backup.
 pub(crate) const BEGAN_ELSEWHERE: Epoch = Epoch(0);
 
-/// Longest wait until the other nodes know where messages of QoS 0 go now. One that is silent holds nobody up for longer.
+/// Timeout for announcing the session's new node, to which QoS 0 messages must go. An unresponsive node delays a
+/// CONNECT by at most this long.
 const ANNOUNCED_WITHIN: Duration = Duration::from_millis(250);
 
-/// An inbox that is attached for a CONNECT. It is left again unless a connection has taken it.
+/// An inbox that was attached for a CONNECT. Dropping it detaches the inbox unless a connection holds the session.
 pub(crate) struct OpenInbox {
     sessions: Arc<Sessions>,
     pub(crate) session: Arc<ClientSession>,
     pub(crate) resumed: bool,
     is_subscribed: bool,
-    /// Subscriptions that an earlier connection left before it had all retained messages.
+    /// Subscriptions whose retained messages were not all delivered to an earlier connection.
     owed: Vec<Subscription>,
 }
 
-/// An attach that is not answered yet. Where its CONNECT is given up, a detach follows it.
+/// An attach operation in flight. If its CONNECT is cancelled, a detach follows it.
 struct Attaching<'a> {
     tasks: &'a TaskTracker,
     proposed: Option<Proposed>,
@@ -102,8 +103,8 @@ impl InboxAttacher {
         })
     }
 
-    /// Attaches to the inbox of the session that the claim names. `None`: it gets none, and ends with its connection
-    /// unless it began elsewhere.
+    /// Attaches to the inbox of the claim's session. Returns `None` if the session gets no inbox; it then ends with its
+    /// connection, unless it originated in a node's memory or in a backup.
     pub(super) async fn open_inbox(
         self: &Arc<Self>,
         request: &SessionRequest,
@@ -140,7 +141,7 @@ impl InboxAttacher {
         let served = Served { epoch: granted.epoch, incarnation };
         let link = InboxLink::new(readers.link.clone(), attached.attachment, incarnation);
         let (turn, open, has_messages) = if imports && !attached.resumed {
-            // A task of its own, so that a CONNECT that is given up leaves the session in one place.
+            // Runs as a task, so that a cancelled CONNECT cannot leave the session half imported.
             let (this, readers, request, before) = (self.clone(), readers.clone(), request.clone(), before.clone());
             let import = self.session_tasks.spawn(async move {
                 let imported = this.handover.import_session(&link, &request, before, &granted, turn).await;
@@ -155,7 +156,7 @@ impl InboxAttacher {
         if let Some(known) = open.is_subscribed.then(|| self.subscriptions.announce()).flatten() {
             let _ = timeout(ANNOUNCED_WITHIN, known).await;
         }
-        // What waited follows the CONNACK at once.
+        // Read the queued messages now, so that they follow the CONNACK immediately.
         match has_messages {
             true => drop(self.inbox_reader.read_inboxes(readers, vec![open.session.clone()]).await),
             false => open.session.read_again(),
@@ -163,7 +164,7 @@ impl InboxAttacher {
         Ok((turn, Some(open)))
     }
 
-    /// Makes the session of this node for an inbox.
+    /// Creates and registers the local session for an attached inbox.
     fn enter_inbox(
         self: &Arc<Self>,
         readers: &Readers,
@@ -191,14 +192,15 @@ impl InboxAttacher {
         OpenInbox { sessions: self.sessions.clone(), session, resumed, is_subscribed, owed: subscriptions }
     }
 
-    /// The connection is entered: it gets the retained messages that are still owed, unless the inbox was lost meanwhile.
+    /// Resumes the pending delivery of retained messages once the connection is registered. Closes the connection
+    /// instead if the inbox was lost in the meantime.
     pub(super) fn go_on_with(&self, connection: &Arc<Connection>, open: &OpenInbox) {
         let Some(link) = open.session.inbox.as_ref().filter(|_| !open.session.is_over()) else {
             self.sessions.end_session(&connection.session);
             connection.order(Order::Takeover);
             return;
         };
-        // Its permissions may have changed.
+        // The client's permissions may have changed.
         let allowed = open.owed.iter().filter(|one| {
             self.admission.may_read(&connection.account, &connection.client_id, &one.filter, one.qos, connection.source)
         });
@@ -221,7 +223,7 @@ impl Drop for OpenInbox {
 }
 
 impl GroupLink {
-    /// `None` when the group has no room for another inbox.
+    /// Attaches to the client's inbox. Returns `None` if the group has no capacity for another inbox.
     async fn attach(
         self: &Arc<Self>,
         request: &SessionRequest,
@@ -257,7 +259,7 @@ impl Drop for Attaching<'_> {
     fn drop(&mut self) {
         let Some(proposed) = self.proposed.take().filter(|_| Handle::try_current().is_ok()) else { return };
         let (group, incarnation, expiry_s) = (self.group.clone(), self.incarnation, self.expiry_s);
-        // It ends with the serving term at the latest, and the group's queue bounds how many there are.
+        // The task ends with the serving term at the latest, and the group's queue bounds the number of such tasks.
         self.tasks.spawn(async move {
             if let Ok(Outcome::Attached(attached)) = proposed.await {
                 InboxLink::new(group, attached.attachment, incarnation).abandon(expiry_s);

@@ -1,4 +1,5 @@
-//! The way of a CONNECT on its node: admission, turn, claim, and is it still so?
+//! The CONNECT path: authorize the client, take its connect lock, claim the client id, resume or create the session,
+//! and check that this node still holds its lease.
 
 pub(crate) mod authorize;
 pub(crate) mod deleted_users;
@@ -96,12 +97,12 @@ impl Connector {
         })
     }
 
-    /// Ends connections whose credentials expire, for as long as it is polled. One caller at a time.
+    /// Closes connections whose credentials expire, for as long as it is polled. Run only one call at a time.
     pub async fn end_expired(self: Arc<Self>) {
         loop {
             let (due, left) = self.expiries.due(self.lease.now());
             for connection in due {
-                tracing::debug!(client_id = %connection.client_id, "the credentials have expired");
+                tracing::debug!(client_id = %connection.client_id, "closing a connection whose credentials have expired");
                 connection.order(Order::AuthenticationExpired);
             }
             let next = async {
@@ -117,13 +118,11 @@ impl Connector {
         }
     }
 
-    /// Admits a valid CONNECT and claims its client id. Dropping the future (the socket closed) gives everything up;
-    /// the store releases a claim under way by itself.
+    /// Authorizes a valid CONNECT and claims its client id, or returns the refusal for the client. Drop the future to
+    /// cancel when the socket closes; the store then releases a claim that is in flight.
     ///
-    /// After `Ok` the caller looks at its socket again, then at the gate at each write.
-    ///
-    /// # Errors
-    /// The refusal for the client, if the connection is not admitted.
+    /// After `Ok`, the caller must check that the socket is still open, and must check [`Connection::may_send`] before
+    /// each write.
     pub async fn connect(
         self: &Arc<Self>,
         request: ConnectRequest,
@@ -132,10 +131,8 @@ impl Connector {
         self.connect_as(request, peer, None).await
     }
 
-    /// The same for a client whose account an exchange has proved, where there is one; the rate was charged before it.
-    ///
-    /// # Errors
-    /// The refusal for the client, if the connection is not admitted.
+    /// Works like [`Connector::connect`]. If `proved` is set, enhanced authentication has already verified the user and
+    /// charged the connect rate.
     pub async fn connect_as(
         self: &Arc<Self>,
         request: ConnectRequest,
@@ -179,7 +176,8 @@ impl Connector {
         let turn = self.registry.take_turn(&request.client_id, self.config.client_connects_waiting).await;
         let turn = turn.map_err(|_| ConnectRefusal::Busy)?;
         let (client_id, keep_alive_s) = (request.client_id.clone(), request.keep_alive_s);
-        // With the turn, so that no two of them see the same count. Only the claim reveals a holder on another node.
+        // Check under the connect lock, so that two CONNECTs never see the same count. A takeover is counted after the
+        // claim, because only the claim reveals a holder on another node.
         let takeovers_max = self.config.client_takeovers_per_minute;
         if self.takeovers.is_used_up(&client_id, takeovers_max, self.lease.now()) {
             self.metrics.limited("client_takeovers_per_minute");
@@ -216,7 +214,7 @@ impl Connector {
         };
         self.wills.await_displaced_will(&client_id, &granted).await;
         fresh.entered();
-        // From here to the end nothing waits, so that a dropped future cannot leave a claim behind.
+        // There is no await from here on, so dropping the future cannot leak the claim.
         let number = self.registry.next_number();
         let served = Served { epoch: granted.epoch, incarnation };
         let (session, goes_on) = self.sessions.session_for(session_request, resumable, number, served);
@@ -252,7 +250,7 @@ impl Connector {
         self.expiries.watch(&connection, &connection.account);
         drop(turn);
         notify_displaced(displaced);
-        // What was allowed when the session last had a connection, or when this one was let in, may be no more.
+        // Permissions may have changed since the session's last connection, or since this CONNECT was authorized.
         if session_present || self.admission.access_version() != access_version {
             self.access.recheck(&connection);
         }
@@ -262,16 +260,17 @@ impl Connector {
         self.still_ours(connection, session_present, &granted, incarnation)
     }
 
-    /// Says once a minute that a client id goes to and fro, and between whom.
+    /// Logs the addresses that compete for a client id, at most once a minute per id.
     fn log_contention(&self, client_id: &ClientId, comes: SocketAddr) {
         if self.contention_log_limit.admit(client_id, 1, self.lease.now()) {
             let holds = self.registry.connection_of(client_id).map(|present| present.source.to_string());
-            let holds = holds.unwrap_or_else(|| "another node's client".to_owned());
-            tracing::warn!(%client_id, %comes, holds, "two devices seem to have one client id: they push each other out");
+            let holds = holds.unwrap_or_else(|| "a client on another node".to_owned());
+            tracing::warn!(%client_id, %comes, holds, "two devices appear to share one client id and keep disconnecting each other");
         }
     }
 
-    /// The claim is committed and entered: is the lease still the one it was made under?
+    /// Completes a registered connection. Releases the claim instead if the lease it was made under has ended or the
+    /// node is draining.
     fn still_ours(
         self: &Arc<Self>,
         connection: Arc<Connection>,
@@ -309,7 +308,7 @@ impl Connector {
     }
 }
 
-/// The displaced connection of this node is notified at once; a displaced one elsewhere learns it from the store.
+/// Closes a local connection that was taken over. A connection on another node learns of its takeover from the store.
 fn notify_displaced(displaced: Option<Arc<Connection>>) {
     if let Some(displaced) = displaced {
         displaced.claim_is_over();

@@ -1,5 +1,5 @@
-//! What others have for the task of one connection: the order to end, which always fits, goes before everything else and
-//! cannot be missed; and another keep-alive.
+//! Signals from other tasks to a connection's task: a close request or a keep-alive change. A close request needs no
+//! queue space, takes priority over everything else and cannot be missed.
 
 use parking_lot::Mutex;
 use rollcall_session::Order;
@@ -11,12 +11,12 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// Given by anybody, looked at by the one task of the connection.
+/// Any task may set a signal; only the connection's own task polls them.
 #[derive(Debug, Default)]
 pub(crate) struct DisconnectOrder {
-    /// An order to end is in: nothing but the close may be sent from now on.
+    /// True once a close was requested. From then on, only the final disconnect packet may be sent.
     ended: AtomicBool,
-    /// An order that the task gives itself when its handshakes are finished.
+    /// A close request that takes effect when the connection's QoS 2 handshakes have finished.
     deferred: OnceLock<Order>,
     inner: Mutex<Inner>,
 }
@@ -24,24 +24,23 @@ pub(crate) struct DisconnectOrder {
 #[derive(Debug, Default)]
 struct Inner {
     order: Option<Order>,
-    /// One that the task has not seen yet.
+    /// A new keep-alive that the connection's task has not polled yet.
     keep_alive_s: Option<u16>,
     waker: Option<Waker>,
     closed: bool,
 }
 
-/// What the task of a connection is to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ordered {
-    /// End; stays in place.
+    /// The connection must close. Every later poll returns this signal again.
     End(Order),
-    /// Another keep-alive is in force, in seconds; reported once.
+    /// The keep-alive has changed to this many seconds. Each change is returned once.
     KeepAlive(u16),
 }
 
 impl DisconnectOrder {
-    /// Gives the order to end. The first one counts, except that a lost lease silences any other. False when the
-    /// connection had ended or was ordered to before.
+    /// Requests a close. The first reason wins, except that a lost lease overrides any other. Returns false if the
+    /// connection is already closed or closing.
     pub(crate) fn give(&self, order: Order) -> bool {
         self.ended.store(true, Ordering::SeqCst);
         let (first, waker) = {
@@ -61,7 +60,7 @@ impl DisconnectOrder {
         first
     }
 
-    /// Leaves an order for the task to give, and wakes it. The first one counts.
+    /// Stores a close request for the connection's task to apply later, and wakes the task. The first request wins.
     pub(crate) fn defer(&self, order: Order) {
         self.deferred.get_or_init(|| order);
         let waker = self.inner.lock().waker.take();
@@ -74,7 +73,7 @@ impl DisconnectOrder {
         self.deferred.get().copied()
     }
 
-    /// Another keep-alive is in force from now on; the last one counts.
+    /// Signals a new keep-alive, replacing any change that has not been polled yet.
     pub(crate) fn change_keep_alive(&self, keep_alive_s: u16) {
         let waker = {
             let mut inner = self.inner.lock();
@@ -86,17 +85,16 @@ impl DisconnectOrder {
         }
     }
 
-    /// An order to end is in, or the connection is closed.
+    /// Returns true if a close was requested or the connection is closed.
     pub(crate) fn is_ended(&self) -> bool {
         self.ended.load(Ordering::SeqCst)
     }
 
-    /// The order to end, if one was given.
     pub(crate) fn get(&self) -> Option<Order> {
         self.inner.lock().order
     }
 
-    /// What is to be done, the end first.
+    /// Polls for the next signal. A close request takes priority.
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Ordered> {
         let mut inner = self.inner.lock();
         if let Some(order) = inner.order {
@@ -112,7 +110,6 @@ impl DisconnectOrder {
         Poll::Pending
     }
 
-    /// The connection is over.
     pub(crate) fn close(&self) {
         self.ended.store(true, Ordering::SeqCst);
         let mut inner = self.inner.lock();

@@ -1,7 +1,8 @@
-//! Credentials that expire while their connection is open: it ends then with `authentication_expired`.
+//! Tracks credentials that expire while their connection is open. The connection is then closed with
+//! `authentication_expired`.
 //!
-//! One clock for all of them, and nothing kept of connections whose credentials do not expire. The time a credential says
-//! is of the wall clock; it is turned into one of the boot clock once, so that a clock set back prolongs nothing.
+//! One timer serves all connections, and connections without an expiry are not tracked. The wall-clock expiry is
+//! converted to boot time once, so setting the clock back does not extend it.
 
 use crate::connection::Connection;
 use parking_lot::Mutex;
@@ -15,32 +16,31 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Longest sleep at a time: the boot clock runs on while a machine is suspended, a timer may not.
+/// Maximum duration of one sleep, because the boot clock advances during a suspend while a timer may not.
 pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(30);
 
-/// See the module.
 #[derive(Default)]
 pub(crate) struct Expiries {
     watched: Mutex<Watched>,
-    /// The first is an earlier one than before.
+    /// Notified when a new expiry is earlier than all others.
     pub(crate) sooner: Notify,
 }
 
 #[derive(Default)]
 struct Watched {
-    /// By time and number of the connection.
+    /// Keyed by expiry time and connection number.
     due: BTreeMap<(BootTime, u64), Weak<Connection>>,
     at: HashMap<u64, BootTime>,
 }
 
 impl fmt::Debug for Expiries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Expiries")
+        f.write_str("CredentialExpiries")
     }
 }
 
 impl Expiries {
-    /// The connection's credentials are this account's from now on.
+    /// Sets or replaces the connection's expiry time from the account's credentials.
     pub(crate) fn watch(&self, connection: &Arc<Connection>, account: &Account) {
         let Some(expires_at_ms) = account.expires_at_ms else { return self.forget(connection) };
         let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -58,14 +58,14 @@ impl Expiries {
         }
     }
 
-    /// The connection is over, or its credentials do not expire any more.
+    /// Stops tracking a connection that has closed or whose credentials no longer expire.
     pub(crate) fn forget(&self, connection: &Connection) {
         if connection.may_expire() {
             self.watched.lock().forget(connection.number);
         }
     }
 
-    /// Takes out whose time has come, and says how long the next one has left.
+    /// Removes and returns the connections whose credentials have expired, and the time until the next expiry.
     pub(crate) fn due(&self, now: BootTime) -> (Vec<Arc<Connection>>, Option<Duration>) {
         let mut watched = self.watched.lock();
         let mut due = Vec::new();

@@ -1,25 +1,26 @@
-//! How many messages one client may publish: so many a second, and as many at once.
+//! A token bucket for one client's publish rate. The burst size equals one second's worth of messages.
 
 use rollcall_types::BootTime;
 
-/// Parts of a message that are counted, so that a millisecond at one message a second is a whole number of them.
+/// Tokens are counted in thousandths of a message, so that each millisecond refills a whole number of them.
 const PARTS: u64 = 1000;
 
-/// What one connection has used of its rate.
+/// The token bucket of one connection.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct MessageRate {
-    /// Parts used and not yet won back.
+    /// Tokens consumed and not yet refilled.
     used: u64,
     at: BootTime,
 }
 
 impl MessageRate {
-    /// Takes one message now, at `per_second`; 0 = off. Otherwise the milliseconds to wait, at least 1.
+    /// Consumes the tokens for one message, or returns the milliseconds to wait (at least 1). A `per_second` of 0 means
+    /// no limit.
     pub(crate) fn take(&mut self, per_second: u32, now: BootTime) -> Result<(), u64> {
         if per_second == 0 {
             return Ok(());
         }
-        // A part is won back `per_second` times in a millisecond.
+        // Each millisecond refills `per_second` tokens.
         let rate = u64::from(per_second);
         self.used = self.used.saturating_sub(now.since(self.at).saturating_mul(rate));
         self.at = self.at.max(now);
@@ -31,7 +32,7 @@ impl MessageRate {
         Ok(())
     }
 
-    /// A message that was taken went nowhere.
+    /// Returns the tokens of a message that was not published after all.
     pub(crate) fn give_back(&mut self) {
         self.used = self.used.saturating_sub(PARTS);
     }

@@ -1,4 +1,4 @@
-//! One connection that holds a claim, as everybody but its own task sees it; and the gate.
+//! The shared state of a connection that holds a claim, including the gate that is checked before each socket write.
 
 pub(crate) mod disconnect_order;
 pub(crate) mod expiry;
@@ -32,7 +32,7 @@ use std::{
     task::{Context, Poll},
 };
 
-/// A connection of this node that holds a claim. Shared by the registry and its own task.
+/// A connection on this node that holds a claim. The registry and the connection's task share it.
 pub struct Connection {
     pub(crate) number: u64,
     pub(crate) client_id: ClientId,
@@ -43,31 +43,33 @@ pub struct Connection {
     pub(crate) session: Arc<ClientSession>,
     pub(crate) standing_order: DisconnectOrder,
     pub(crate) rate: Mutex<MessageRate>,
-    /// In force, in seconds; 0 = off.
+    /// The effective keep-alive in seconds; 0 means disabled.
     pub(crate) keep_alive_s: Mutex<u16>,
-    /// Messages for this client alone that other nodes sent, by number; the latest ones.
-    #[allow(clippy::box_collection, reason = "most connections have none, and there are very many of them")]
+    /// The ids of the latest point-to-point messages from other nodes, used to detect duplicates.
+    #[allow(
+        clippy::box_collection,
+        reason = "most connections never use this field, and a node has very many connections"
+    )]
     pub(crate) taken_by_number: Mutex<Option<Box<VecDeque<u64>>>>,
-    /// The store knows that the claim is over: no release is owed.
+    /// True if the presence store has already ended the claim, so no release is needed.
     claim_over: AtomicBool,
-    /// Its credentials expire, or did so before they were renewed.
+    /// True if the connection has, or has ever had, credentials that expire.
     may_expire: AtomicBool,
     lease: Arc<dyn LeaseGate>,
     metrics: Arc<Metrics>,
 }
 
-/// What the broker has for a connection's task.
+/// An instruction from the broker to a connection's task.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ToConnection {
-    /// Send this packet.
     Send(Outgoing),
-    /// Another keep-alive is in force, in seconds.
+    /// The keep-alive has changed to this many seconds.
     KeepAlive(u16),
-    /// End: farewell as the table of endings says, close, release. Comes before all waiting messages, again and again.
+    /// Send the disconnect packet for this reason, close the socket and release the claim. This takes priority over
+    /// queued messages, and every later poll returns it again.
     End(Order),
 }
 
-/// Who a new connection belongs to.
 pub(crate) struct Identity {
     pub(crate) number: u64,
     pub(crate) client_id: ClientId,
@@ -100,35 +102,34 @@ impl Connection {
         }
     }
 
-    /// The client.
     #[must_use]
     pub fn client_id(&self) -> &ClientId {
         &self.client_id
     }
 
-    /// The epoch of its claim.
+    /// Returns the epoch of the connection's claim.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// The gate for packets: the lease of the connection's incarnation is valid, and neither a later epoch nor another
-    /// end of the claim was seen. Asked for every packet at the moment it is written, CONNACK included; whoever writes
-    /// knows that its socket is open. When it says no, only the close is left.
+    /// Returns true if a packet may be sent: the lease of the connection's incarnation is valid and no close was
+    /// requested, for example by a takeover. Check it immediately before writing each packet, including CONNACK. If it
+    /// is false, the caller must close the connection.
     #[must_use]
     pub fn may_send(&self) -> bool {
         !self.standing_order.is_ended() && self.has_lease()
     }
 
-    /// The gate for the farewell of an ordered end, and for bytes that passed [`Connection::may_send`] as packets and
-    /// reach the socket only now: the lease is valid.
+    /// Returns true if the lease is valid. Check it before writing the disconnect packet of a requested close, and
+    /// before flushing buffered packets that already passed [`Connection::may_send`].
     #[must_use]
     pub fn has_lease(&self) -> bool {
         self.lease.may_serve(self.incarnation)
     }
 
-    /// The next thing to do: an order at any time, a packet of the session only when the caller has room for it. Only the
-    /// connection's own task may call it.
+    /// Polls for the next command. Signals are always returned, but packets only if the caller has capacity for them.
+    /// Only the connection's own task may call this.
     pub fn poll_next(&self, cx: &mut Context<'_>, has_room: bool) -> Poll<ToConnection> {
         if let Poll::Ready(ordered) = self.standing_order.poll(cx) {
             return Poll::Ready(match ordered {
@@ -145,24 +146,25 @@ impl Connection {
         next.map(ToConnection::Send)
     }
 
-    /// Lends the session for one step of the connection's machine: `None` once a later connection has it, or it is over.
+    /// Runs one step of the connection's state machine on the session. The closure gets `None` if the session was taken
+    /// over or has ended.
     pub fn with_session<R>(&self, step: impl FnOnce(Option<&mut Session>) -> R) -> R {
         self.session.lend(self.number, step)
     }
 
-    /// Messages wait for the client, among them perhaps what it published itself.
+    /// Returns true if messages are waiting for the client, possibly including ones that it published itself.
     #[must_use]
     pub fn owes_messages(&self) -> bool {
         self.session.owes_messages(self.number)
     }
 
-    /// Messages for the client wait behind what is retained.
+    /// Returns true if live messages are waiting for retained messages.
     #[must_use]
     pub fn holds_back(&self) -> bool {
         self.session.holds_back(self.number)
     }
 
-    /// The order to end, if one was given.
+    /// Returns the reason if a close was requested.
     #[must_use]
     pub fn ordered(&self) -> Option<Order> {
         self.standing_order.get()
@@ -175,8 +177,8 @@ impl Connection {
         self.standing_order.give(order)
     }
 
-    /// As [`Self::order`], but a persistent session first finishes the QoS 2 handshakes that its client has begun. They would
-    /// go on elsewhere, but Mosquitto publishes such messages again when its first reconnect fails.
+    /// Like [`Self::order`], but a persistent session first finishes the QoS 2 handshakes that its client has started.
+    /// They could continue on another node, but Mosquitto publishes such messages again if its first reconnect fails.
     pub(crate) fn order_after_handshakes(&self, order: Order) {
         if self.session.has_inbox() {
             self.with_session(|session| session.map(Session::begin_no_handshakes));
@@ -186,7 +188,8 @@ impl Connection {
         }
     }
 
-    /// The connection's own task has sent all that it was given. An order that waited for this is given now.
+    /// Applies a deferred close request if no QoS 2 handshake is open. The connection's task calls this after flushing
+    /// its output.
     pub fn all_is_sent(&self) {
         if let Some(order) = self.standing_order.deferred()
             && !self.with_session(|session| session.is_some_and(|session| session.has_open_handshakes()))
@@ -207,7 +210,7 @@ impl Connection {
         self.may_expire.load(Ordering::SeqCst)
     }
 
-    /// The claim is over in the replicated state, so no release is owed any more.
+    /// Records that the claim has ended in the replicated state, so no release is needed.
     pub(crate) fn claim_is_over(&self) {
         self.claim_over.store(true, Ordering::SeqCst);
     }
@@ -228,8 +231,8 @@ impl fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Resolves once all that was done to the session so far is committed; false when the connection has lost it. `None` for a
-    /// session without an inbox.
+    /// Returns a future that resolves once all session changes so far are committed, or `None` if the session has no
+    /// inbox. The future yields false if the connection has lost the session.
     #[must_use]
     pub fn committed(&self) -> Option<BoxFuture<'static, bool>> {
         let link = self.session.inbox.as_ref()?;

@@ -1,14 +1,14 @@
-//! Who is at the other end of a connection, as far as the transport knows.
+//! The transport-level identity of a connection's remote end.
 
 use rollcall_contracts::ClientCertificate;
 use std::{net::SocketAddr, sync::Arc};
 
-/// The other end of a connection.
+/// The remote end of a client connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Peer {
-    /// Its address; behind a balancer that says so, the client's own.
+    /// The remote address, or the client's original address if a load balancer reports it.
     pub address: SocketAddr,
-    /// The certificate it showed, where one was asked for. For authenticators.
+    /// The client certificate for the authenticators, if one was requested and presented.
     pub certificate: Option<Arc<ClientCertificate>>,
 }
 

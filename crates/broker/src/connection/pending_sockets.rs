@@ -1,19 +1,19 @@
-//! Sockets whose client has to say something before it can be let in: its CONNECT, or its part of a handshake. When too
-//! many sockets are open before CONNACK, those that waited longest are asked to go, so that clients that never say
-//! anything (half open, slow, hostile) cannot keep the others out. Whether an asked socket goes is decided where its
-//! bytes are read, since only there it is known that nothing came; what is done about the others is `sockets.rs`.
+//! Tracks sockets that wait for their client's CONNECT or handshake data. When too many sockets are open before
+//! CONNACK, the oldest get an eviction request, so that idle clients (half-open, slow or hostile) cannot lock others
+//! out. The task that reads the socket decides whether to close it, because only that task knows whether data has
+//! arrived. `sockets.rs` counts the sockets and triggers the evictions.
 
 use rollcall_types::BootTime;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::Notify;
 
-/// A client may think so long before its socket is asked, in milliseconds: a round trip over most networks.
+/// How long a client may stay idle before its socket can be evicted. It covers a round trip on most networks.
 pub(crate) const GRACE_MS: u64 = 200;
 
-/// Sockets asked at the same time. Each answers within a turn of its thread.
+/// Maximum outstanding eviction requests. Each socket handles its request the next time its task runs.
 const ASKED_AT_ONCE: usize = 64;
 
-/// The sockets that wait, by the order in which they began to.
+/// The sockets that wait for their client, oldest first.
 #[derive(Default)]
 pub(crate) struct PendingSockets {
     waiting: BTreeMap<u64, Waiting>,
@@ -28,7 +28,7 @@ struct Waiting {
 }
 
 impl PendingSockets {
-    /// A socket begins to wait for its client. Returns its place, for [`PendingSockets::leave`].
+    /// Adds a socket that starts waiting for its client. Returns its position, for [`PendingSockets::leave`].
     pub(crate) fn enter(&mut self, since: BootTime, ask: Arc<Notify>) -> u64 {
         let place = self.next;
         self.next += 1;
@@ -36,17 +36,16 @@ impl PendingSockets {
         place
     }
 
-    /// It waits no longer.
     pub(crate) fn leave(&mut self, place: u64) {
         if self.waiting.remove(&place).is_some_and(|waiting| waiting.asked) {
             self.asked -= 1;
         }
     }
 
-    /// Asks those that have waited longest, at most `wanted` and not too many at once. When nobody could be asked for
-    /// being too new, the milliseconds until the first can be.
+    /// Sends eviction requests to the oldest sockets until `wanted` are outstanding, up to [`ASKED_AT_ONCE`]. If the
+    /// next candidate is still in its grace period, returns the milliseconds that remain.
     pub(crate) fn ask(&mut self, wanted: usize, now: BootTime) -> Option<u64> {
-        // Those that were asked are the oldest but for a few that came back, so not many are passed over.
+        // The sockets with an outstanding request are the oldest and few in number, so the loop skips few entries.
         for waiting in self.waiting.values_mut() {
             if self.asked >= wanted.min(ASKED_AT_ONCE) {
                 return None;

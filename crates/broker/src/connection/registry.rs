@@ -1,6 +1,7 @@
-//! One slot per client id on this node: the connection that holds its claim, and who waits to connect.
+//! The connection registry. It has one slot per client id on this node, with the connection that holds the claim, its
+//! session and the queue of waiting CONNECTs.
 //!
-//! Nothing here waits, calls out or wakes anybody while a lock is held.
+//! No code in this module blocks, calls other components or wakes a task while it holds a lock.
 
 use crate::{client_session::ClientSession, connection::Connection};
 use parking_lot::Mutex;
@@ -15,10 +16,10 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-/// Locks that the client ids are spread over.
+/// Number of separately locked maps that the client ids are distributed over.
 const SHARDS: usize = 32;
 
-/// The slots.
+/// Maps each client id to its connection, session and waiting CONNECTs.
 #[derive(Debug)]
 pub(crate) struct Registry {
     shards: Vec<Mutex<HashMap<ClientId, Slot>>>,
@@ -34,18 +35,18 @@ struct Slot {
     connecting: Option<Box<Connecting>>,
 }
 
-/// Too many CONNECTs of one client id wait.
+/// Too many CONNECTs are queued for one client id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TooManyWait;
 
-/// What the registry knows about an ended claim.
+/// The result of looking up the connection of an ended claim.
 #[derive(Debug)]
 pub(crate) enum Ended {
-    /// The connection that held it.
+    /// This local connection holds the claim or an earlier one.
     Here(Arc<Connection>),
-    /// Its CONNECT may still be under way; it will find out when it enters.
+    /// The claim's CONNECT may still be in progress. It will fail when it registers its connection.
     Noted,
-    /// Nobody here.
+    /// This node has no connection or CONNECT for the claim.
     Unknown,
 }
 
@@ -75,12 +76,12 @@ impl Registry {
         &self.shards[hash]
     }
 
-    /// Client ids whose slot holds a connection (always the number of those slots).
+    /// Returns the number of slots that hold a connection.
     pub(crate) fn online(&self) -> usize {
         self.online.load(Ordering::SeqCst)
     }
 
-    /// Waits for the turn of this CONNECT. Dropping the future gives the turn up.
+    /// Acquires the connect lock of a client id. Dropping the future leaves the queue.
     pub(crate) async fn take_turn(
         self: &Arc<Self>,
         client_id: &ClientId,
@@ -109,11 +110,11 @@ impl Registry {
             if let Ok(turn) = waiting.await {
                 return Ok(turn);
             }
-            // The sender cannot vanish without a turn while we wait; if it did, we would queue up again.
+            // The sender is never dropped without sending the lock. If it were, the loop would queue again.
         }
     }
 
-    /// The turn is free: the next in line has it, or the slot is as if nobody had connected.
+    /// Passes the connect lock to the next waiting CONNECT, or removes the queue if it is empty.
     pub(crate) fn pass_on(self: &Arc<Self>, client_id: &ClientId) {
         let next = {
             let mut shard = self.shard(client_id).lock();
@@ -130,12 +131,13 @@ impl Registry {
             next
         };
         if let Some(next) = next {
-            // Nobody there any more: the turn comes back inside the error and is dropped, which passes it on.
+            // If the receiver is gone, the error contains the lock, and dropping it passes the lock to the next waiter.
             drop(next.send(ConnectLock::new(self.clone(), client_id.clone())));
         }
     }
 
-    /// `most`: so many client ids may be held in all; one that is held already may be held by a newer connection.
+    /// Registers a connection and returns the one that it replaces. The limit on connected client ids does not apply to
+    /// a takeover.
     pub(crate) fn enter(
         &self,
         connection: &Arc<Connection>,
@@ -156,7 +158,7 @@ impl Registry {
         Ok(slot.connection.replace(connection.clone()))
     }
 
-    /// Takes the connection out of its slot, unless a later one is there.
+    /// Removes the connection from its slot, unless a newer connection has replaced it.
     pub(crate) fn leave(&self, connection: &Arc<Connection>) {
         let mut shard = self.shard(&connection.client_id).lock();
         let Some(slot) = shard.get_mut(&connection.client_id) else { return };
@@ -169,18 +171,17 @@ impl Registry {
         }
     }
 
-    /// The session of a client on this node.
     pub(crate) fn session(&self, client_id: &ClientId) -> Option<Arc<ClientSession>> {
         self.shard(client_id).lock().get(client_id)?.session.clone()
     }
 
-    /// Enters a session; gives back the one whose place it takes.
+    /// Stores a session in its slot and returns the one that it replaces.
     pub(crate) fn put_session(&self, session: &Arc<ClientSession>) -> Option<Arc<ClientSession>> {
         let mut shard = self.shard(&session.client_id).lock();
         shard.entry(session.client_id.clone()).or_default().session.replace(session.clone())
     }
 
-    /// Takes a session out, unless another has its place.
+    /// Removes the session from its slot, unless another session has replaced it.
     pub(crate) fn remove_session(&self, session: &ClientSession) {
         let mut shard = self.shard(&session.client_id).lock();
         let Some(slot) = shard.get_mut(&session.client_id) else { return };
@@ -192,7 +193,8 @@ impl Registry {
         }
     }
 
-    /// The claim of this epoch is over, and with it any earlier one that a connection here may still hold (no later one).
+    /// Records that the claim of this epoch, and every earlier one, has ended. Returns the affected local connection,
+    /// if any.
     pub(crate) fn claim_ended(&self, client_id: &ClientId, epoch: Epoch) -> Ended {
         let mut shard = self.shard(client_id).lock();
         let Some(slot) = shard.get_mut(client_id) else { return Ended::Unknown };
@@ -206,7 +208,7 @@ impl Registry {
         present.cloned().map_or(Ended::Unknown, Ended::Here)
     }
 
-    /// What the slot of a client holds: the epoch of its connection, and whether a CONNECT is under way.
+    /// Returns the epoch of the client's connection, and whether a CONNECT is in progress.
     pub(crate) fn look_up(&self, client_id: &ClientId) -> (Option<Epoch>, bool) {
         let shard = self.shard(client_id).lock();
         match shard.get(client_id) {
@@ -215,12 +217,11 @@ impl Registry {
         }
     }
 
-    /// The connection that holds the client id here.
     pub(crate) fn connection_of(&self, client_id: &ClientId) -> Option<Arc<Connection>> {
         self.shard(client_id).lock().get(client_id).and_then(|slot| slot.connection.clone())
     }
 
-    /// All connections present now.
+    /// Returns a snapshot of all registered connections.
     pub(crate) fn connections(&self) -> Vec<Arc<Connection>> {
         let mut all = Vec::with_capacity(self.online());
         for shard in &self.shards {
@@ -230,28 +231,27 @@ impl Registry {
     }
 }
 
-/// The right to claim one client id on this node. Dropping it passes it on.
+/// The exclusive right to claim one client id on this node. Dropping it passes the lock to the next waiting CONNECT.
 #[derive(Debug)]
 pub(crate) struct ConnectLock {
     registry: Arc<Registry>,
     client_id: ClientId,
 }
 
-/// A client id for which a CONNECT is under way.
+/// The state of a client id while a CONNECT is in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Connecting {
-    /// Who comes next. A receiver that has gone drops the turn sent to it, which passes it on.
+    /// The waiting CONNECTs in arrival order. A cancelled waiter drops the lock, which passes it to the next one.
     pub(crate) waiting: VecDeque<oneshot::Sender<ConnectLock>>,
-    /// The highest epoch that was ended while the claim was under way.
+    /// The highest epoch that ended while the current CONNECT was in progress.
     pub(crate) ended: Option<Epoch>,
 }
 
-/// Why a connection could not be entered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NotEntered {
-    /// Its claim was over before.
+    /// The connection's claim ended before it was registered.
     AlreadyEnded,
-    /// As many as allowed are there.
+    /// This node's connection limit is reached.
     TooMany,
 }
 
@@ -260,7 +260,7 @@ impl ConnectLock {
         ConnectLock { registry, client_id }
     }
 
-    /// Enters the connection into the slot, where there are at most so many; gives back the one it displaces.
+    /// Registers the connection, subject to the connection limit, and returns the one that it replaces.
     pub(crate) fn enter(
         &self,
         connection: &Arc<Connection>,

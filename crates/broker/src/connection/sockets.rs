@@ -1,4 +1,4 @@
-//! Counts of open sockets, room for new ones, and the signal that ends those that hold no claim yet.
+//! Counts open sockets, evicts idle ones to admit new ones, and signals sockets without a claim to close.
 
 use crate::{connection::pending_sockets::PendingSockets, metrics::Metrics};
 use parking_lot::Mutex;
@@ -17,11 +17,11 @@ use tokio::{
     time::sleep,
 };
 
-/// How often a socket that is asked to go may stay because its client did say something: a handshake has several parts,
-/// and one who sends a byte now and then is not to have a place for them.
+/// How often a socket may survive an eviction request because its client sent data. A handshake has several steps, but
+/// a client that trickles bytes must not stay indefinitely.
 const REPRIEVES: u8 = 2;
 
-/// The counts of one node.
+/// The socket counts of one node.
 pub struct Sockets {
     open: AtomicUsize,
     pending: AtomicUsize,
@@ -41,13 +41,13 @@ pub struct OpenSocket {
     place: Option<Place>,
 }
 
-/// Of a socket that waits for its client.
+/// A socket's entry in [`PendingSockets`].
 struct Place {
     number: u64,
     ask: Arc<Notify>,
 }
 
-/// Signals sockets without a claim to close: the node drains, or its lease ran out.
+/// Signals sockets without a claim to close, because the node is draining or its lease has expired.
 #[derive(Clone, Debug)]
 pub struct ClosingSignal(watch::Receiver<u64>);
 
@@ -85,7 +85,7 @@ impl Sockets {
         self.pending.load(Ordering::SeqCst)
     }
 
-    /// Every socket that is open and without a claim closes.
+    /// Signals every open socket without a claim to close.
     pub(crate) fn close_pending(&self) {
         self.closing.send_modify(|generation| *generation += 1);
     }
@@ -104,8 +104,8 @@ impl Sockets {
         ClosingSignal(self.closing.subscribe())
     }
 
-    /// Waits until at most `most` sockets wait for CONNACK. Those that wait for their client are asked to go; those
-    /// that wait for this node are not.
+    /// Waits until the number of sockets before CONNACK is within the given limit. Evicts sockets that wait for their
+    /// client, but not those that wait for this node.
     pub async fn pending_at_most(&self, most: usize) {
         loop {
             let fewer = self.fewer.notified();
@@ -129,7 +129,6 @@ impl Sockets {
         }
     }
 
-    /// Waits until no socket is open.
     pub(crate) async fn none_left(&self) {
         self.until(|| self.count() == 0).await;
     }
@@ -148,17 +147,18 @@ impl Sockets {
 }
 
 impl OpenSocket {
-    /// It is the client's turn to say something. Until [`OpenSocket::is_served`] it may be asked to make room for others.
+    /// Marks the socket as waiting for data from its client. It can be evicted until [`OpenSocket::is_served`] is
+    /// called.
     pub fn waits_for_client(&mut self, now: BootTime) {
         self.is_served();
         let ask = Arc::new(Notify::new());
         let number = self.sockets.waiting_room.lock().enter(now, ask.clone());
         self.place = Some(Place { number, ask });
-        // Whoever waits for room may ask it.
+        // Wake any listener that waits for capacity, because it can now evict this socket.
         self.sockets.fewer.notify_waiters();
     }
 
-    /// Returns when it is asked to make room; never when it does not wait for its client.
+    /// Waits for an eviction request. Never returns if the socket is not waiting for its client.
     pub async fn asked(&self) {
         match &self.place {
             Some(place) => place.ask.notified().await,
@@ -166,7 +166,8 @@ impl OpenSocket {
         }
     }
 
-    /// It was asked, but its client had said something: may it stay?
+    /// Uses up one deferral after an eviction request for a socket whose client has sent data. Returns false if none is
+    /// left.
     #[must_use]
     pub fn has_reprieve(&mut self) -> bool {
         let has = self.reprieves > 0;
@@ -174,14 +175,14 @@ impl OpenSocket {
         has
     }
 
-    /// It is this node's turn.
+    /// Marks the socket as waiting for this node, so it cannot be evicted.
     pub fn is_served(&mut self) {
         if let Some(place) = self.place.take() {
             self.sockets.waiting_room.lock().leave(place.number);
         }
     }
 
-    /// CONNACK was written: no longer pending.
+    /// Stops counting the socket as pending, after CONNACK was written.
     pub fn admitted(&mut self) {
         self.is_served();
         if std::mem::take(&mut self.pending) {
@@ -202,12 +203,12 @@ impl Drop for OpenSocket {
 }
 
 impl ClosingSignal {
-    /// Only later signals count: a connection outlives the signal that ended those without a claim.
+    /// Discards earlier signals, which do not apply to a connection that has obtained its claim.
     pub fn forget_earlier(&mut self) {
         self.0.mark_unchanged();
     }
 
-    /// Returns when sockets without a claim are to close, or when the broker is gone.
+    /// Waits until sockets without a claim must close, or until the broker is dropped.
     pub async fn closing(&mut self) {
         // An error means that the broker is gone: close as well.
         drop(self.0.changed().await);

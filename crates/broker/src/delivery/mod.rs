@@ -1,4 +1,4 @@
-//! A message into the queues of this node's sessions.
+//! Delivers messages to the queues of this node's sessions.
 
 pub(crate) mod shared;
 pub(crate) mod verdict;
@@ -19,18 +19,18 @@ use rollcall_session::{Delivery, Offered, QueueMemory};
 use rollcall_types::{BootTime, Message, QoS, QueuePolicy};
 use std::{collections::BTreeSet, future::Future, pin::Pin, sync::Arc, time::Duration};
 
-/// What became of a message on this node.
+/// The result of delivering a message on this node.
 pub(crate) struct Delivered {
-    /// Somebody here wanted it.
+    /// True if a local subscription matched.
     pub(crate) matched: bool,
-    /// Shared groups that nobody here could take it for.
+    /// The shared subscriptions for which no local member could accept the message.
     pub(crate) unserved: Vec<Arc<str>>,
 }
 
-/// Resolves when no slow consumer of this node is waited for any more.
+/// Resolves when the wait for this node's slow consumers has ended.
 pub(crate) type Eased = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Members of a group on this node that are tried for one message.
+/// Maximum local members of a shared subscription that are tried for one message.
 const MEMBERS_TRIED: usize = 4;
 
 /// Puts messages into the queues of this node's sessions.
@@ -44,7 +44,7 @@ pub struct LocalDelivery {
     inboxes: Arc<Inboxes>,
     /// The memory of messages queued for offline or slow clients.
     pub(crate) memory: Arc<QueueMemory>,
-    /// Numbers of the sessions that missed events and have not been notified.
+    /// The session numbers of subscribers that missed events and have not been notified yet.
     pub(crate) missed_events: Mutex<BTreeSet<u64>>,
 }
 
@@ -63,15 +63,15 @@ impl LocalDelivery {
         })
     }
 
-    /// A message found no place in the queue of a session, or took that of others: was it an event?
+    /// Records that the session missed an event, if the delivery that was dropped or displaced others was an event.
     pub(crate) fn note_missed(&self, session: &ClientSession, is_event: bool) {
-        // A client that is away knows that it was.
+        // An offline client needs no notification, because it knows that it was offline.
         if is_event && session.is_held() {
             self.missed_events.lock().insert(session.number);
         }
     }
 
-    /// In the sessions of this node that get the marked will through their inbox.
+    /// Places a barrier in each local session that receives the marker's will through its inbox.
     pub(crate) fn place_barriers(&self, marker: &Message) {
         if self.inboxes.inbox_log().is_some_and(|log| log.has_format_7()) {
             let (wanted, _) = self.subscriptions.wanted(marker, None, &NodeDelivery::plain());
@@ -81,7 +81,8 @@ impl LocalDelivery {
         }
     }
 
-    /// Proposes a message for this session alone. False when there is no room, which is counted.
+    /// Proposes a message for this session's inbox only. If the proposal queue is full, counts a drop and returns
+    /// false.
     fn send_to_inbox(&self, session: &ClientSession, link: &InboxLink, delivery: Delivery) -> bool {
         if link.group.log.room(link.group.id).is_some() {
             self.metrics.dropped(DropReason::QueueFull);
@@ -93,9 +94,9 @@ impl LocalDelivery {
         true
     }
 
-    /// Queues a part of a message for every matching session of this node, once each. A shared subscription whose member
-    /// cannot take it goes to another one; where none can, its group is given back, or the message dropped for it at QoS 0. Sessions that are
-    /// pressed by it are noted.
+    /// Queues a message once for each matching local session that `part` selects, and records congested sessions in
+    /// `slow`. If the chosen member of a shared subscription cannot accept it, other local members are tried. If none
+    /// can, the group is returned as unserved, or at QoS 0 the message is dropped for that group.
     pub(crate) fn deliver(
         &self,
         message: &Arc<Message>,
@@ -105,7 +106,7 @@ impl LocalDelivery {
     ) -> Delivered {
         let (wanted, matched) = self.subscriptions.wanted(message, from, part);
         let now = self.lease.now();
-        // A member may have left since its node was chosen.
+        // A member may have unsubscribed since the publisher's node chose this node.
         let missing = |named: &&Arc<str>| !wanted.iter().any(|one| one.group.as_ref() == Some(*named));
         let mut unserved: Vec<Arc<str>> = part.groups.iter().filter(missing).cloned().collect();
         for Wanted { session, qos, retain_as_published, subscription_ids, group } in wanted {
@@ -131,8 +132,8 @@ impl LocalDelivery {
         Delivered { matched, unserved }
     }
 
-    /// Charges one delivery. At QoS 0 there may be no room for it, which is counted; what was acknowledged is delivered
-    /// whatever the quota says, and owed.
+    /// Charges one delivery to the quota. Over quota, a QoS 0 delivery is counted as dropped and the result is false.
+    /// QoS 1 and 2 messages are always delivered, and the excess becomes quota debt.
     pub(crate) fn charge_delivery(&self, qos: QoS) -> bool {
         if qos > QoS::AtMostOnce {
             self.admission.owe(1);
@@ -145,7 +146,7 @@ impl LocalDelivery {
         admitted
     }
 
-    /// Charges and queues one delivery. True when it is in a queue; what is not is counted.
+    /// Charges one delivery to the quota and queues it. Returns false, and counts a drop, if it was not queued.
     pub(crate) fn queue(&self, session: &ClientSession, delivery: Delivery, now: BootTime, slow: &mut Slow) -> bool {
         if let Some(link) = session.inbox.as_ref().filter(|_| delivery.qos > QoS::AtMostOnce) {
             return self.send_to_inbox(session, link, delivery);
@@ -174,7 +175,7 @@ impl LocalDelivery {
         false
     }
 
-    /// Counts messages that a queue in memory has lost, and reports the first ones of a session.
+    /// Counts messages dropped from an in-memory queue, and reports the session's first overflow.
     fn count_overflow(&self, session: &ClientSession, dropped: usize) {
         (0..dropped).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
         if dropped > 0 && session.note_overflow() {
@@ -188,7 +189,7 @@ impl LocalDelivery {
         }
     }
 
-    /// Queues one delivery that was charged already. True when it is in the queue.
+    /// Queues a delivery that is already charged to the quota. Returns true if it was queued.
     fn put(&self, session: &ClientSession, mut delivery: Delivery, now: BootTime, slow: &mut Slow) -> bool {
         let (qos, is_event) = (delivery.qos, is_event(&delivery));
         let asked = slow.asks(qos);
@@ -222,12 +223,13 @@ impl LocalDelivery {
         true
     }
 
-    /// Messages for clients that are away or slow take up as much as they may.
+    /// Returns true if the queue memory limit for offline and slow clients is reached.
     pub(crate) fn is_memory_full(&self) -> bool {
         self.memory.used() >= self.config.queue_memory_bytes
     }
 
-    /// The wait for the slow consumers of this node that a publish met.
+    /// Returns a future that delays a publish's acknowledgement for congested local sessions, or `None` if there are
+    /// none.
     pub(crate) fn eased(&self, slow: Slow) -> Option<Eased> {
         if slow.is_none() {
             return None;
@@ -236,8 +238,9 @@ impl LocalDelivery {
         Some(Box::pin(slow.wait_here(self.lease.clone(), self.metrics.clone())))
     }
 
-    /// Charges and queues one delivery of a shared subscription, for this member or else another one here. False when
-    /// none can take it; one of QoS 0 over quota is dropped, which is no reason to ask others.
+    /// Charges one delivery of a shared subscription and queues it for this member or another local one. Returns false
+    /// if no member can accept it. A QoS 0 message over quota is dropped and the result is true, so no other node is
+    /// tried.
     fn queue_shared(
         &self,
         member: &ClientSession,
@@ -254,8 +257,9 @@ impl LocalDelivery {
             || group.is_some_and(|group| self.queue_for_member(&message, (&group, client_hash), 1, now, slow))
     }
 
-    /// Queues a message that was charged already for a member of a group here, by the hash of its publisher's client id
-    /// where members are chosen by it; so many could not take it before. False when none can take it.
+    /// Queues an already charged message for a local member of a shared subscription, after `tried` failed attempts.
+    /// The publisher's client id hash is used only by the hash strategy. Returns false if no member can accept the
+    /// message.
     fn queue_for_member(
         &self,
         message: &Arc<Message>,
@@ -297,7 +301,7 @@ impl DeliveryTarget for LocalDelivery {
         let mut slow = Slow::default();
         let unserved = self.deliver(&message, None, part, &mut slow).unserved;
         let (named, others): (Vec<_>, Vec<_>) = unserved.into_iter().partition(|group| part.groups.contains(group));
-        // Whoever sent this does not know of the others.
+        // The sending node can retry only the groups that it named, so the others count as drops.
         others.iter().for_each(|_| self.metrics.dropped(DropReason::NoMember));
         let wait = slow.wait_elsewhere();
         if wait.is_some() {

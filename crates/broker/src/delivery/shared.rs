@@ -1,8 +1,8 @@
-//! Messages of shared subscriptions whose member, or whose node, cannot take them: they go to another one, here or on
-//! another node.
+//! Redispatches shared subscription messages that the chosen member or node could not accept to another member, on any
+//! node.
 //!
-//! The publisher is acknowledged when somebody has the message, or everybody that may be tried was. What an ended session
-//! leaves, and a will that is due, has no publisher that waits: it queues up here, bounded.
+//! The publisher is acknowledged once a member has the message or all attempts have failed. Wills and messages left by
+//! an ended session have no waiting publisher; these orphans go through a bounded queue.
 
 use crate::{
     client_session::backpressure::Slow,
@@ -23,14 +23,14 @@ use rollcall_types::{Home, Message, QoS, QueuePolicy};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::{sync::mpsc, task::JoinSet};
 
-/// Nodes that are tried for one message. All inbox groups are tried too.
+/// Maximum nodes tried for one message. Inbox groups do not count toward this limit.
 const NODES_TRIED: usize = 8;
-/// Messages without a publisher that wait for a member; beyond it they count as dropped.
+/// Maximum orphans waiting for a member. Further orphans are dropped and counted.
 const ORPHANS_MAX: usize = 65_536;
-/// Most of them that are on their way at once.
+/// Maximum orphans that are dispatched concurrently.
 const AT_ONCE_MAX: usize = 64;
 
-/// One of them.
+/// A shared subscription message that needs a member and has no waiting publisher.
 struct Orphan {
     message: Arc<Message>,
     unserved: Unserved,
@@ -63,7 +63,7 @@ impl SharedDispatcher {
         })
     }
 
-    /// Offers a message to the other members of its group. If none has space, the queue policy applies.
+    /// Offers a message to the other members of its group. If none has capacity, the queue policy applies.
     pub(crate) async fn dispatch_again(&self, message: &Arc<Message>, unserved: Unserved) {
         let group = unserved.group.clone();
         if !self.offer_to_other_homes(message, unserved).await {
@@ -71,7 +71,7 @@ impl SharedDispatcher {
         }
     }
 
-    /// The same for a message whose publisher waits, and can be rejected.
+    /// Like [`Self::dispatch_again`], but the `reject` queue policy returns an error to the waiting publisher.
     pub(crate) async fn dispatch_for_publisher(&self, message: &Arc<Message>, unserved: Unserved) -> Taken {
         let group = unserved.group.clone();
         if self.offer_to_other_homes(message, unserved).await {
@@ -85,7 +85,8 @@ impl SharedDispatcher {
         Ok(())
     }
 
-    /// Gives the message to a full inbox, so that the policy applies and a session shows the loss.
+    /// Sends the message to a member's full inbox, so that the queue policy applies and the drop is attributed to a
+    /// session.
     async fn overflow_member(&self, message: &Arc<Message>, filter: &Arc<str>) {
         let among_inboxes = Unserved { group: filter.clone(), tried: self.homes_without_inbox(filter), client_hash: 0 };
         if self.inboxes.inbox_log().is_some_and(|log| log.has_format_7())
@@ -102,9 +103,10 @@ impl SharedDispatcher {
         homes.filter(|home| !matches!(home, Home::Inboxes(_))).collect()
     }
 
-    /// Tries the homes with members that were not tried yet. False if none has taken the message.
+    /// Offers the message to the nodes and inbox groups with members that were not tried yet. Returns false if none
+    /// accepted it.
     pub(crate) async fn offer_to_other_homes(&self, message: &Arc<Message>, mut unserved: Unserved) -> bool {
-        // It was waited for already, and is one of few.
+        // Retries skip backpressure: they are rare, and the first attempt already applied it.
         let mut slow = Slow::default();
         while unserved.tried.iter().filter(|home| !matches!(home, Home::Inboxes(_))).count() < NODES_TRIED
             && let Some(home) = self.peers.choose_again(&unserved)
@@ -135,8 +137,8 @@ impl SharedDispatcher {
         false
     }
 
-    /// What an ended session owed to shared subscriptions goes to other members. It was charged before. Who published it
-    /// is not known any more: where that counts, all of it goes to one member.
+    /// Passes an ended session's pending shared subscription messages to other members, without charging the quota
+    /// again. Their publishers are no longer known, so the hash strategy sends them all to one member.
     pub(crate) fn deliver_again(&self, orphans: Vec<Delivery>) {
         let now = self.lease.now();
         for orphan in orphans {
@@ -148,14 +150,14 @@ impl SharedDispatcher {
         }
     }
 
-    /// A message that no publisher waits for is to find a member somewhere.
+    /// Queues a message without a waiting publisher for dispatch to a member on any node.
     pub(crate) fn adopt(&self, message: &Arc<Message>, unserved: Unserved) {
         if self.queue.try_send(Orphan { message: message.clone(), unserved }).is_err() {
             self.metrics.dropped(DropReason::NoMember);
         }
     }
 
-    /// Finds members for messages that no publisher waits for, for as long as it is polled. One caller at a time.
+    /// Dispatches queued orphans until the future is dropped. Only the first call runs; later calls return immediately.
     pub async fn find_members(self: Arc<Self>) {
         let Some(mut waiting) = self.waiting.lock().take() else { return };
         let mut under_way = JoinSet::new();
@@ -172,7 +174,7 @@ impl SharedDispatcher {
     }
 }
 
-/// A group that nobody of this node took a message for.
+/// Returns an unserved group with this node marked as already tried.
 pub(crate) fn not_here(group: Arc<str>, client_hash: u64) -> Unserved {
     Unserved { group, tried: BTreeSet::from([Home::Here]), client_hash }
 }

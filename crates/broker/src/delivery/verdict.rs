@@ -1,4 +1,4 @@
-//! What a publisher hears of its message, now or later.
+//! The outcome of a publish, which is either known immediately or resolved by a future.
 
 use futures_util::future::BoxFuture;
 use rollcall_contracts::LeaseGate;
@@ -11,31 +11,30 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-/// Whether all recipients have a message, or the verdict if not.
+/// `Ok` if all recipients have the message; otherwise the failure to report to the publisher.
 pub(crate) type Taken = Result<(), PublishVerdict>;
 
-/// A queue was found full only after other subscribers may have received the message.
+/// The outcome when a queue is found full after other subscribers may already have received the message.
 pub(crate) const REJECTED_LATE: PublishVerdict = PublishVerdict::QueueFull { may_have_happened: true };
 
-/// A publish counts only while this node holds its lease: without it, the other nodes may have stopped routing to it.
+/// Fails a publish if this node has lost its lease, because the other nodes may have stopped routing to it.
 pub(crate) fn taken_under_lease(lease: &dyn LeaseGate, incarnation: Incarnation) -> Taken {
     if lease.may_serve(incarnation) { Ok(()) } else { Err(PublishVerdict::Failed) }
 }
 
-/// What became of a publish.
+/// The state of a publish when the call that started it returns.
 #[derive(Debug)]
 pub enum Published {
-    /// It is decided.
+    /// The outcome is known.
     Now(PublishVerdict),
-    /// The sessions of this node have it; whether those of the other nodes have is not known yet, or a slow consumer is
-    /// waited for.
+    /// The local sessions have the message. The outcome waits for other nodes or for a slow consumer.
     Later(LaterVerdict),
-    /// It is to be retained before anybody gets it, or its receiver has to be looked up. Nothing that the client publishes
-    /// after it may be handed on before this resolves, to `Now` or `Later`.
+    /// The message must be retained, or its recipient looked up, before it is dispatched. The caller must not dispatch
+    /// the client's later messages until this resolves to [`Published::Now`] or [`Published::Later`].
     First(BeforeDelivery),
 }
 
-/// What a publish waits for before it is handed on.
+/// The work that must finish before a message is dispatched.
 pub struct BeforeDelivery(pub(crate) Pin<Box<dyn Future<Output = Published> + Send>>);
 
 impl Future for BeforeDelivery {
@@ -48,12 +47,12 @@ impl Future for BeforeDelivery {
 
 impl fmt::Debug for BeforeDelivery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("FirstSteps")
+        f.write_str("PreDispatchFuture")
     }
 }
 
 impl Published {
-    /// Goes on once the message is handed on, with `Now` or `Later`.
+    /// Calls `next` with [`Published::Now`] or [`Published::Later`] once the message is dispatched.
     pub(crate) fn then(mut self, next: impl FnOnce(Published) -> Published + Send + 'static) -> Published {
         if !matches!(self, Published::First(_)) {
             return next(self);
@@ -66,7 +65,7 @@ impl Published {
         })))
     }
 
-    /// Accepted only if others who want the message have it, too.
+    /// Makes acceptance also depend on `others`, the delivery to further recipients.
     pub(crate) fn and(self, others: BoxFuture<'static, Taken>) -> Published {
         self.then(|published| {
             let all = match published {
@@ -78,7 +77,7 @@ impl Published {
         })
     }
 
-    /// The verdict, however long it takes.
+    /// Waits for the final outcome, without a timeout.
     pub async fn verdict(self) -> PublishVerdict {
         let mut published = self;
         loop {
@@ -91,8 +90,8 @@ impl Published {
     }
 }
 
-/// The verdict of a publish, once the other nodes have answered and slow consumers are eased. Resolves in any case: a
-/// silent node is fenced, and a wait is bounded.
+/// Resolves to the outcome of a publish once the other nodes have responded and the backpressure wait has ended. It
+/// always resolves, because an unresponsive node is fenced and the backpressure wait is bounded.
 pub struct LaterVerdict {
     pub(crate) matched: bool,
     pub(crate) all: Pin<Box<dyn Future<Output = Taken> + Send>>,
@@ -109,6 +108,6 @@ impl Future for LaterVerdict {
 
 impl fmt::Debug for LaterVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LaterVerdict").field("matched", &self.matched).finish_non_exhaustive()
+        f.debug_struct("PublishOutcomeFuture").field("matched", &self.matched).finish_non_exhaustive()
     }
 }

@@ -1,8 +1,7 @@
-//! Missed events are reported on `$events/gap`: to all subscribers here when a feed no longer holds what they were to get, and
-//! to one alone when its own queue had no room.
+//! Reports missed events on `$events/gap`. If a feed no longer holds undelivered events, all subscribers on this node
+//! are notified. If a subscriber's queue was full, only that subscriber is notified.
 //!
-//! Members of shared subscriptions are not notified: it is unknown which would have received the events. What does not belong
-//! here: why a queue has no room, and how feeds are read.
+//! Members of shared subscriptions are not notified, because it is unknown which member would have received the events.
 
 use crate::{
     client_session::backpressure::Slow, events::Events, session_events::event, subscriptions::matching::Wanted,
@@ -12,7 +11,7 @@ use rollcall_session::Delivery;
 use std::sync::Arc;
 
 impl Events {
-    /// Reports a part of a feed that was not delivered on this node. Never waits.
+    /// Notifies this node's subscribers that a range of a feed was not delivered. Never blocks.
     pub fn events_missing(&self, missing: MissingEvents) {
         let message = Arc::new(event(EventsGap::TOPIC, self.events_gap(Some(missing))));
         self.delivery.deliver(&message, None, &NodeDelivery::plain(), &mut Slow::default());
@@ -22,7 +21,7 @@ impl Events {
         EventsGap { node: &self.config.node_name, missing }.to_json()
     }
 
-    /// Notifies sessions that missed events. Those whose queue is still full are retried next time.
+    /// Notifies the sessions that missed events. A session whose queue is still full is retried on the next call.
     pub(crate) fn notify_missed(&self) {
         let missed = std::mem::take(&mut *self.delivery.missed_events.lock());
         if missed.is_empty() {

@@ -1,9 +1,10 @@
-//! Events under `$events/…`: to this node's subscribers, at the QoS that each asked for.
+//! Delivers the events under `$events/…` to subscribers, at the QoS of each subscription.
 //!
-//! Every node reads each feed entry itself: [`Events::deliver_event`] hands it to the subscribers here,
-//! and of a shared subscription every node chooses the same member for the client that the event is about. What only the
-//! client's node knows, that a subscription came or went or a session ended, goes to the other nodes like a publish, in order, and by the same
-//! choice. What does not belong here: reading feeds, and what an event looks like.
+//! Every node reads each feed entry itself, and [`Events::deliver_event`] delivers it to that node's subscribers. For a
+//! shared subscription, all nodes choose the same member based on the client that the event is about.
+//!
+//! Only a client's own node sees its subscription changes and the end of its session. That node sends these events to
+//! the others like a publish, in order and with the same choice of member.
 
 pub(crate) mod gaps;
 pub(crate) mod taken;
@@ -24,10 +25,10 @@ use rollcall_types::{ClientId, Home, Message};
 use std::{collections::BTreeSet, pin::Pin, sync::Arc};
 use tokio::task::JoinSet;
 
-/// Most of them that other nodes have not answered for.
+/// Maximum number of session event sends that other nodes and inbox groups have not acknowledged yet.
 const UNANSWERED_MAX: usize = 64;
 
-/// Resolves when the subscribers that an event met pressed have room again, or were waited for long enough.
+/// Resolves when the congested subscribers of an event have capacity again, or after a timeout.
 pub type SubscribersEased = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Delivers events to subscribers.
@@ -62,15 +63,15 @@ impl Events {
         })
     }
 
-    /// Whether somebody on this node wants events under this topic.
+    /// Returns true if a subscription on this node matches the topic.
     #[must_use]
     pub fn wants_event(&self, topic: &str) -> bool {
         self.subscriptions.has_match(topic)
     }
 
-    /// Hands an event that every node learns of to the subscribers here. Whoever has more to hand over awaits what this
-    /// returns first, so that no queue overflows whose client takes what it gets; it is bounded. What finds no room is
-    /// counted as dropped.
+    /// Delivers a feed event to this node's subscribers. The caller awaits the returned future, which has a timeout,
+    /// before it delivers more, so that the queue of a client that keeps reading does not overflow. An event that does
+    /// not fit into a queue is counted as dropped.
     pub fn deliver_event(&self, topic: &str, about: &ClientId, json: String) -> Option<SubscribersEased> {
         let message = Arc::new(event(topic, json));
         let here = self.peers.spread_about(topic, about).here;
@@ -85,8 +86,8 @@ impl Events {
         self.delivery.eased(slow)
     }
 
-    /// Publishes the events of this node's sessions, here and to the other nodes, for as long as it is polled. One caller at a
-    /// time.
+    /// Publishes the events of this node's sessions to the whole cluster for as long as it is polled. Only the first
+    /// call has any effect.
     pub async fn publish_session_events(self: Arc<Self>) {
         let Some(mut waiting) = self.session_events.waiting.lock().take() else { return };
         let mut unanswered = JoinSet::new();

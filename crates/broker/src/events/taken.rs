@@ -1,4 +1,4 @@
-//! Wills and events as an inbox group takes them from the feeds. Reading the feeds does not belong here.
+//! Builds the event messages that an inbox group ingests from the feeds, and chooses their recipients.
 
 use crate::{events::Events, session_events::event};
 use rollcall_contracts::{EventsGap, MissingEvents};
@@ -7,7 +7,7 @@ use rollcall_types::{ClientId, InboxGroup};
 use std::sync::Arc;
 
 impl Events {
-    /// Waits, within a bound, until [`Events::event_recipients`] can be relied on; false if it cannot yet.
+    /// Waits until this node knows the routes that [`Events::event_recipients`] needs. Returns false on timeout.
     pub async fn knows_event_recipients(&self) -> bool {
         match self.peers.inbox_routes_pending() {
             Some(caught_up) => caught_up.await,
@@ -15,20 +15,22 @@ impl Events {
         }
     }
 
-    /// A group's part of an event about this client. Every node chooses the same home for a shared subscription.
+    /// Returns the recipients in `group` of an event about this client. All nodes choose the same destination for a
+    /// shared subscription.
     #[must_use]
     pub fn event_recipients(&self, group: InboxGroup, topic: &str, about: &ClientId) -> Recipients {
         let mut parts = self.peers.spread_about(topic, about).inboxes.into_iter();
         parts.find(|(chosen, _)| *chosen == group).map(|(_, to)| to).unwrap_or_default()
     }
 
-    /// An event for these recipients.
+    /// Builds the message with which an inbox group delivers an event to these recipients.
     #[must_use]
     pub fn event_to_take(topic: &str, json: String, to: Recipients) -> Publish {
         Publish { message: Arc::new(event(topic, json)), publisher: None, id: 0, to }
     }
 
-    /// Tells plain subscribers of a part of a feed that their group did not read in time.
+    /// Builds the message that tells a group's non-shared subscribers about a feed range that the group did not read in
+    /// time.
     #[must_use]
     pub fn gap_to_take(&self, missing: MissingEvents) -> Publish {
         let json = EventsGap { node: &self.config.node_name, missing: Some(missing) }.to_json();

@@ -1,28 +1,31 @@
-//! A session moves to the node its client connects to. This side brings it; `serve.rs` is the other.
+//! Moves an in-memory session to the node that its client connects to. This is the new node's side; `serve.rs` is the
+//! old node's.
 //!
-//! A message goes to the nodes that are known to want it, so a session that is subscribed on two nodes misses nothing once
-//! the others know of both. The steps, once the claim is granted:
+//! A message goes to the nodes that are known to subscribe to it. A session that is subscribed on two nodes therefore
+//! misses nothing, once the other nodes know of both. After the claim is granted:
 //!
-//! 1. The other nodes are asked who has the client's session (`locate.rs`). That node ends the connection, if it is
-//!    still there, and returns the subscriptions. The session goes on taking messages there.
-//! 2. A session subscribed to the same collects messages here, and the other nodes are notified: from then on what they accept
-//!    comes here as well. A node that says nothing is not waited for long: it is dead, or cannot reach this one.
-//! 3. Every other publisher's node, and this one, waits until the old node has taken what was queued for it. So what
-//!    passed here before step 2 is in the session there, and a publish is acknowledged only when all nodes that it goes to
-//!    took it. Client events, which each node reads at its own pace, are waited for there up to where they are delivered here.
-//! 4. The old node sends all that is in the session; what was collected here comes behind. It does so only while it holds its
-//!    lease: once it is counted out, nobody waits for it in step 3.
-//! 5. The old node is notified that the session goes on here, and forgets it. Until then it is there.
+//! 1. The new node asks the others which of them has the session (`locate.rs`). The old node closes the connection, if
+//!    it is still open, and returns the subscriptions. The session keeps queueing messages there.
+//! 2. The new node creates a session with the same subscriptions and announces them. From then on, the messages that
+//!    other nodes accept are collected here too. The wait for an unresponsive node is short: it is dead or cannot reach
+//!    this node.
+//! 3. All nodes wait until the old node has received the messages that they queued for it. Every message from before
+//!    step 2 is then in the old session, and a publish is acknowledged only after all its target nodes have received
+//!    it. Each node reads client events at its own pace, so the old node also catches up with the new node's feed
+//!    positions.
+//! 4. The old node sends the session's contents, and the new node appends the messages that it collected. The old node
+//!    does this only while it holds its lease, because step 3 does not wait for a fenced node.
+//! 5. The new node confirms the handover. Only then does the old node delete the session.
 //!
-//! A message that came to both nodes between steps 2 and 4 reaches the client twice with QoS 1. With QoS 2 it is known by its
-//! number and delivered once.
+//! A QoS 1 message that reached both nodes between steps 2 and 4 is delivered twice. A QoS 2 message is deduplicated by
+//! its id.
 //!
-//! Any step can be asked again. Where a node does not answer, or something takes too long, the client is refused and tries
-//! again: the session is still where it was, and is found by the claim that failed, too (`sessions/claim_updates.rs`). Only a node that
-//! is counted out has no session any more.
+//! Every step can be retried. If a node does not respond or a step times out, the CONNECT is refused and the client
+//! retries. The session stays on the old node and now belongs to the failed claim, so the retry finds it
+//! (`sessions/claim_updates.rs`). The session is lost only if the old node is fenced.
 //!
-//! All this is a task of its own that holds the client's turn, so that a CONNECT that is given up in the middle leaves
-//! the session whole: here, without a connection.
+//! The steps run in their own task, which holds the client's connect lock. A CONNECT that is cancelled midway therefore
+//! leaves the session intact on the new node, without a connection.
 
 use crate::{
     client_session::{ClientSession, Served, moving::Copied},
@@ -46,25 +49,25 @@ use rollcall_types::{BootTime, Epoch, FeedPosition, NodeId, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// Longest time for all steps together.
+/// Timeout for all steps of a handover together.
 const SESSION_HANDOVER: Duration = Duration::from_millis(6000);
-/// Times that the old node is asked for what is in the session.
+/// Maximum number of requests to the old node for the session's contents.
 const COPIES_ASKED: usize = 3;
-/// Longest wait until the other nodes know that messages are collected here.
+/// Timeout for announcing the session's subscriptions to the other nodes.
 const KNOWN_WITHIN: Duration = Duration::from_millis(2500);
-/// Longest wait for one node's messages to arrive.
+/// Timeout for one node to flush its queued messages to the session's node.
 const FLUSH_WITHIN: Duration = Duration::from_millis(1000);
-/// Times that a silent node is asked for that.
+/// Maximum number of flush requests to an unresponsive node.
 const FLUSHES_ASKED: u32 = 3;
-/// How long a CONNECT waits for the old node to forget the session; retries continue in the background.
+/// How long a CONNECT waits for the old node to delete the session. Retries continue in the background.
 const CONFIRMED_WITHIN: Duration = Duration::from_millis(250);
-/// Attempts to notify the old node, with a pause after each. One that never hears it keeps the session until its time is
-/// over, and nobody asks for it.
+/// Maximum number of confirmations sent to the old node. If none arrives, that node keeps an unused copy of the session
+/// until it expires.
 const CONFIRMED_TIMES: usize = 60;
-/// See [`CONFIRMED_TIMES`].
 const CONFIRM_PAUSE: Duration = Duration::from_millis(1000);
 
-/// A session that collects messages; it ends unless it becomes the client's.
+/// A session that collects messages during a handover. Dropping the guard ends the session unless the handover
+/// completed.
 struct Collecting {
     sessions: Arc<Sessions>,
     session: Arc<ClientSession>,
@@ -72,8 +75,8 @@ struct Collecting {
 }
 
 impl Handover {
-    /// Finds the client's session, which was not last served here under the last claim, and brings it here if another node
-    /// has it. The turn comes back with it.
+    /// Finds the session of a client whose previous claim was not served on this node, and moves it here if another
+    /// node has it. Returns the connect lock together with the session.
     pub(super) async fn fetch_session(
         self: &Arc<Self>,
         session_request: &SessionRequest,
@@ -95,7 +98,7 @@ impl Handover {
         let steps = self.session_tasks.spawn(async move {
             let brought = timeout(SESSION_HANDOVER, this.find_or_bring(here, &sought)).await;
             if brought.is_err() {
-                tracing::debug!(client_id = %sought.client_id, "a session did not come from its node in time");
+                tracing::debug!(client_id = %sought.client_id, "session handover from another node timed out");
             }
             drop(arriving);
             (turn, brought.unwrap_or(Err(SessionsUnavailable)))
@@ -160,7 +163,8 @@ impl Handover {
         Ok(Some(session))
     }
 
-    /// The session waits here for its connection; any other that the client has here is out of date.
+    /// Stores the session as offline until its connection resumes it, and ends any older local session of the client.
+    /// Returns false if the session could not be stored.
     fn put_away_here(&self, session: &Arc<ClientSession>, until: BootTime) -> bool {
         let place = session.place.lock();
         let is_kept = self.sessions.put_away(session, until);
@@ -171,18 +175,22 @@ impl Handover {
         is_kept
     }
 
-    /// Waits until the other nodes know of all subscriptions here. One that does not would acknowledge messages that reach
-    /// neither place.
+    /// Waits until the other nodes know all of this node's subscriptions. A node that does not know them would
+    /// acknowledge messages that reach neither the old nor the new session.
     async fn known_elsewhere(&self) -> Result<(), SessionsUnavailable> {
         let Some(known) = self.subscriptions.announce() else { return Ok(()) };
         if matches!(timeout(KNOWN_WITHIN, known).await, Ok(true)) {
             return Ok(());
         }
-        tracing::warn!("a session stays where it is: not every node could be told of its new place");
+        tracing::warn!(
+            "session handover failed because the new location could not be announced to every node; the session \
+         stays on its old node"
+        );
         Err(SessionsUnavailable)
     }
 
-    /// Lets the old node forget the session. Retries until it acknowledges or is retired; the CONNECT waits only briefly.
+    /// Tells the old node to delete the session. Retries in the background if that node is live but does not respond;
+    /// the CONNECT waits only briefly.
     pub(super) async fn confirm(&self, links: Arc<dyn SessionLinks>, node: NodeId, sought: &Sought) {
         let request = Request::Confirm { client_id: sought.client_id.as_str().to_owned(), to: sought.to };
         let confirming = self.session_tasks.spawn(async move {
@@ -202,7 +210,7 @@ fn is_of_events(filter: &str) -> bool {
     split_shared(filter).map_or(filter, |(_, bare)| bare).starts_with(EVENTS_ROOT)
 }
 
-/// What is in the session, which stays there. `None` when it is there no more.
+/// Requests a copy of the session's contents from the old node. Returns `None` if that node no longer has the session.
 async fn copy(
     links: &dyn SessionLinks,
     node: NodeId,
@@ -223,8 +231,8 @@ async fn copy(
     Err(SessionsUnavailable)
 }
 
-/// Whatever was published before reaches the node before this returns. A silent node may still have some of it, until it
-/// answers or is counted out.
+/// Waits until all messages published so far have reached `node`. An unresponsive node may still hold some, so the
+/// flush fails unless that node responds or is fenced.
 pub(crate) async fn flush_all(links: &dyn SessionLinks, node: NodeId) -> Result<(), SessionsUnavailable> {
     let request = Request::Flush { to: node };
     let flushed = async |other| {
@@ -243,7 +251,10 @@ pub(crate) async fn flush_all(links: &dyn SessionLinks, node: NodeId) -> Result<
     if own.is_ok() && others.into_iter().all(|flushed| flushed) {
         return Ok(());
     }
-    tracing::warn!("a session stays where it is: not every node could say that its messages have arrived there");
+    tracing::warn!(
+        "session handover failed because not every node confirmed that its messages were flushed; the session was \
+     not moved"
+    );
     Err(SessionsUnavailable)
 }
 

@@ -1,8 +1,8 @@
-//! A session from before the inbox groups were founded gets its inbox, at its next CONNECT.
+//! Moves a session that was created before the inbox groups were bootstrapped into an inbox, at its next CONNECT.
 //!
-//! It comes to this node as ever (`handover/fetch.rs`). Then the inbox takes its subscriptions, and sets aside what matches
-//! them. Once all nodes write there and what they had sent has arrived here, the session's own messages go in front. It stays
-//! in memory until that is committed.
+//! The session first moves to this node (`handover/fetch.rs`). The inbox then stores its subscriptions and buffers the
+//! matching messages. Once all nodes write to the inbox and their earlier messages have arrived here, the session's own
+//! messages are inserted before the buffered ones. The session stays in memory until that is committed.
 
 use crate::{
     client_session::{ClientSession, inbox_link::InboxLink, moving::Copied},
@@ -18,11 +18,11 @@ use rollcall_types::Epoch;
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
-/// Longest wait until all nodes write to the inbox.
+/// Timeout for all nodes to start routing the session's messages to the inbox.
 const KNOWN_WITHIN: Duration = Duration::from_millis(2500);
 
 impl Handover {
-    /// Fills an inbox that awaits its import with the client's session, if a node has one.
+    /// Imports the client's in-memory session, if any node has one, into an inbox that expects the import.
     pub(crate) async fn import_session(
         self: &Arc<Self>,
         link: &InboxLink,
@@ -58,7 +58,7 @@ impl Handover {
         Ok((turn, Attached { resumed: session.is_some(), ..*attached }))
     }
 
-    /// What is in the session, at a moment from which on its inbox misses nothing.
+    /// Subscribes the inbox and then copies the session's contents, so that no message is missed between the two.
     async fn copy_for_inbox(&self, link: &InboxLink, session: &Arc<ClientSession>, to: Epoch) -> Option<Copied> {
         let subscriptions = self.subscriptions.of(session).into_iter().map(Into::into).collect();
         timeout(KNOWN_WITHIN, self.inboxes.subscribe_inbox(link, subscriptions)).await.ok().filter(|known| *known)?;

@@ -1,5 +1,4 @@
-//! Which node has the session of a client that connects here, and how such a question is put. What is done with the answer is
-//! `fetch.rs`.
+//! Finds the node that has the in-memory session of a connecting client. `fetch.rs` then moves the session.
 
 use crate::{
     peers::{
@@ -14,35 +13,33 @@ use rollcall_types::{ClientId, Epoch, NodeId, PartitionId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
-/// Longest time for finding out who has the session: a node that says nothing is asked again until then.
+/// Timeout for locating a session. Unresponsive nodes are retried until it passes.
 const FOUND_WITHIN: Duration = Duration::from_millis(2500);
-/// Pause before the silent ones are asked again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A session that may be somewhere else.
+/// Identifies a session that may be on another node.
 pub(crate) struct Sought {
     pub(crate) client_id: ClientId,
     pub(crate) username: Arc<str>,
-    /// The client wants a session that outlives its connection. One that does not is not kept out for what a silent node may
-    /// have.
+    /// True if the client requests a persistent session. Only such a client is refused because an unresponsive node may
+    /// have its session.
     pub(crate) is_kept: bool,
-    /// The last claim on record before the one that it is for.
+    /// The epoch of the last recorded claim before the new one.
     pub(crate) last: Epoch,
-    /// In whose feed they are.
+    /// The partition whose feed contains both claims.
     pub(crate) partition: PartitionId,
-    /// The claim that it is for.
+    /// The epoch of the claim that will resume the session.
     pub(crate) to: Epoch,
 }
 
-/// Where it is.
 pub(crate) struct Found {
     pub(crate) node: NodeId,
-    /// Epoch it was last served under.
+    /// The epoch of the session's last connection.
     pub(crate) epoch: Epoch,
     pub(crate) subscriptions: Vec<MovedSubscription>,
 }
 
-/// What one node has.
+/// One node's response to a session lookup.
 enum Has {
     Session(Found),
     Nothing,
@@ -50,9 +47,9 @@ enum Has {
     Silence,
 }
 
-/// The node that has the client's session. That of the last claim is the one; of those that were left behind by claims that
-/// served nobody, the latest. A node that has it and cannot read it now, or that says nothing and is not counted out, is
-/// worth a refusal.
+/// Returns the node that has the session of the previous claim or, failing that, the newest session from an earlier
+/// claim. Fails if a node cannot read its sessions now, or if a live node does not respond and the client requests a
+/// persistent session.
 pub(crate) async fn search(links: &dyn SessionLinks, sought: &Sought) -> Result<Option<Found>, SessionsUnavailable> {
     let until = Instant::now() + FOUND_WITHIN;
     let mut unheard: BTreeSet<NodeId> = links.others().into_iter().collect();

@@ -1,7 +1,7 @@
-//! In-memory persistent sessions, which exist only until a cluster has bootstrapped its inbox groups.
+//! Hands over in-memory persistent sessions, which exist only until a cluster has bootstrapped its inbox groups.
 //!
-//! The CONNECT path uses the methods in this file and `import_session`. `fetch.rs` brings a session to the client's new node,
-//! `serve.rs` is the old node's side, and `import.rs` moves a session into its inbox.
+//! The CONNECT path uses the methods in this file and `import_session`. `fetch.rs` moves a session to the client's new
+//! node, `serve.rs` is the old node's side, and `import.rs` moves a session into its inbox.
 
 pub(crate) mod fetch;
 pub(crate) mod import;
@@ -32,20 +32,20 @@ use std::{pin::pin, sync::Arc};
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-/// With more handovers under way, no discard requests are sent.
+/// While this many session tasks are running, no discard requests are sent.
 const HANDOVERS_MAX: usize = 4096;
 
-/// A session of this node that the client may go on with, unless another node has a later one.
+/// A session on this node, with the epoch of its last connection. The client may resume it unless another node has a
+/// newer one.
 pub(crate) type Here = Option<(Arc<ClientSession>, Epoch)>;
 
-/// What was known of a client's session before its claim.
+/// The state of a client's session before its new claim.
 #[derive(Clone)]
 pub(crate) struct Before {
-    /// The one of this node, with the epoch it was last served under.
     pub(crate) here: Here,
-    /// Epoch of the last claim on record.
+    /// The epoch of the last recorded claim.
     pub(crate) last: Option<Epoch>,
-    /// Whose record it is.
+    /// The partition that stores the client's record.
     pub(crate) partition: PartitionId,
 }
 
@@ -100,7 +100,7 @@ impl Handover {
         })
     }
 
-    /// What is known before the claim of the session that this CONNECT may resume.
+    /// Looks up, before the claim, the session that this CONNECT may resume.
     pub(crate) async fn look_before(&self, session_request: &SessionRequest) -> Result<Before, ConnectRefusal> {
         let here = self.session_here(session_request).await?;
         if session_request.clean_start || (here.is_none() && !self.peer_client.has_others()) {
@@ -121,9 +121,9 @@ impl Handover {
         Ok(Before { here, last, partition })
     }
 
-    /// The session of this node that a CONNECT may resume, with the epoch it was last served under. One of another account
-    /// is neither resumed nor, where accounts are bound, discarded. One whose client is connected, on whichever
-    /// node, is guarded by its claim.
+    /// Returns the local session that a CONNECT may resume. Another user's session is never resumed, and if client ids
+    /// are bound to users, the CONNECT is refused so that the session survives. The session of a connected client, on
+    /// any node, is protected by its claim.
     async fn session_here(&self, session_request: &SessionRequest) -> Result<Here, ConnectRefusal> {
         let is_bound = self.admission.bind_account();
         if session_request.clean_start && !is_bound {
@@ -131,7 +131,7 @@ impl Handover {
         }
         let session = match self.sessions.held_or_kept(&session_request.client_id).await {
             Ok(session) => session,
-            // Whoever begins anew is not kept out by a store that cannot be read.
+            // A clean start does not need the old session, so an unreadable store does not block it.
             Err(_) if session_request.clean_start => None,
             Err(_) => return Err(ConnectRefusal::SessionsUnavailable),
         };
@@ -143,7 +143,8 @@ impl Handover {
         Ok(here.filter(|(session, _)| !session_request.clean_start && session.username == session_request.username))
     }
 
-    /// The session that was served under the claim before this one, here or from another node: any other is out of date.
+    /// Returns the session of the previous claim, and fetches it from another node if necessary. Any other session is
+    /// stale.
     pub(crate) async fn session_to_resume(
         self: &Arc<Self>,
         session_request: &SessionRequest,
@@ -165,11 +166,11 @@ impl Handover {
         }
     }
 
-    /// Returns once none of the sessions is here any more: they have ended, or have moved.
+    /// Waits until all of these sessions have ended or moved to another node.
     pub(crate) async fn sessions_over(&self, mut sessions: Vec<Arc<ClientSession>>) {
         loop {
             let mut moved = pin!(self.moved_away.notified());
-            // Before the look, so that what moves right after it is heard of.
+            // Register before the check, so that a move right after the check is not missed.
             moved.as_mut().enable();
             while sessions.pop_if(|session| session.is_over()).is_some() {}
             if sessions.is_empty() {
@@ -179,8 +180,8 @@ impl Handover {
         }
     }
 
-    /// The client begins anew: the session of the connection it displaced elsewhere is over. One that waited there without
-    /// a connection is out of date, and ends with its time.
+    /// After a clean start, tells the node of the replaced connection to end its session. An offline session on another
+    /// node is not discarded: it is stale and expires by itself.
     pub(crate) fn discard_elsewhere(&self, client_id: &ClientId, granted: &ClaimGranted) {
         let (Some(links), Some(displaced)) = (self.peer_client.links.clone(), granted.displaced) else { return };
         if self.session_tasks.len() >= HANDOVERS_MAX || !links.others().contains(&displaced.owner.node) {
@@ -190,13 +191,13 @@ impl Handover {
         self.session_tasks.spawn(async move { ask(&*links, displaced.owner.node, &request, ANSWER_WITHIN).await });
     }
 
-    /// What a session must be to go on under the claim `to`, where `last` was the last one on record.
+    /// Returns the conditions that a session must meet to be resumed by the claim `to`, whose predecessor was `last`.
     fn wanted(&self, last: Epoch, to: Epoch) -> Wanted {
         Wanted { last, before: to, serving: self.lease.serving() }
     }
 
-    /// Before anything is claimed: a node that cannot be asked may have the client's session, and none of the others has it.
-    /// A claim would report the client online, and then offline again.
+    /// Returns true if an unreachable node may have the client's session and no reachable node has it. This is checked
+    /// before the claim, which would report the client as online and then as offline again.
     async fn may_be_out_of_reach(&self, client_id: &ClientId) -> bool {
         let Some(links) = self.peer_client.links.as_ref() else { return false };
         if links.others().into_iter().all(|node| links.is_reached(node)) {
@@ -206,7 +207,7 @@ impl Handover {
         !answers.iter().any(|(_, reply)| matches!(reply, Some(Reply::Held { .. })))
     }
 
-    /// What was last served under exactly this epoch, or left behind by it.
+    /// Returns the conditions that match the session that belongs to exactly this epoch.
     fn wanted_under(&self, epoch: Epoch) -> Wanted {
         self.wanted(epoch, Epoch(epoch.0.saturating_add(1)))
     }

@@ -1,4 +1,4 @@
-//! A session moves away: what the broker that has it answers to the one that its client connected to.
+//! The old node's side of a session handover: it responds to the node that the client has connected to.
 
 use crate::{
     client_session::{
@@ -15,18 +15,19 @@ use rollcall_types::{Epoch, FeedPosition, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Longest wait for the verdicts of what a client published before it left.
+/// Timeout for the outcomes of the messages that the client published before it disconnected.
 const SETTLED_WITHIN: Duration = Duration::from_millis(500);
-/// Longest wait for client events that are delivered on the new node already. Both together are less than that node waits.
+/// Timeout for catching up with the client events that the new node has already delivered. Together with
+/// [`SETTLED_WITHIN`] it must stay below that node's request timeout.
 const EVENTS_WITHIN: Duration = Duration::from_millis(750);
-/// Pause before verdicts are looked for again.
+/// Delay between two checks for pending publish outcomes.
 const PAUSE: Duration = Duration::from_millis(10);
 
 impl Handover {
     /// Ends a session whose client made a clean start on another node.
     pub(crate) async fn discard_session(&self, client_id: &str, epoch: Epoch) -> Result<Bytes, String> {
         let client_id = named(client_id)?;
-        // One that cannot be found now is out of date, and ends with its time.
+        // A session that cannot be read now is stale and expires by itself.
         let session = self.sessions.held_or_kept(&client_id).await.unwrap_or_default();
         let wanted = self.wanted_under(epoch);
         if let Some(session) = session.filter(|session| self.take_from_connection(session, wanted)) {
@@ -49,8 +50,8 @@ impl Handover {
         })
     }
 
-    /// Its connection, if there is one, leaves: a later claim stands. False when the session is not the one that is wanted, or
-    /// ends with its connection.
+    /// Detaches the session from its connection, if it has one, because a newer claim exists. Returns false if the
+    /// session does not match `wanted` or is not persistent.
     pub(super) fn take_from_connection(&self, session: &Arc<ClientSession>, wanted: Wanted) -> bool {
         let place = session.place.lock();
         let Some(left) = session.leave_holder(wanted, self.lease.now()) else { return false };
@@ -61,7 +62,7 @@ impl Handover {
             connection.order(Order::Takeover);
         }
         if let Some(until) = left {
-            // One that is not kept moves all the same, within the next moments: it can still be found here.
+            // If the store refuses the session, it stays in the registry, where the imminent handover still finds it.
             self.sessions.put_away(session, until);
         }
         drop(place);
@@ -71,7 +72,7 @@ impl Handover {
         true
     }
 
-    /// What is in the session, which stays here until the other node confirms that it has it.
+    /// Returns a copy of the session's contents. The session stays here until the new node confirms the handover.
     pub(crate) async fn copy_session(
         &self,
         client_id: &str,
@@ -84,14 +85,17 @@ impl Handover {
         if let Some(progress) = self.event_progress.as_ref().filter(|_| !events.is_empty())
             && timeout(EVENTS_WITHIN, progress.wait_delivered(events)).await.is_err()
         {
-            tracing::warn!("a session moves before all events are told here; its client sees it by prev_epoch");
+            tracing::warn!(
+                "handing over a session before all its events were delivered; the client can detect the gap by \
+             prev_epoch"
+            );
         }
         let copied =
             self.settled(&session, || session.copy(epoch, to, self.config.queue_limits(), self.lease.now())).await;
         self.encode_copied(copied)
     }
 
-    /// The session goes on elsewhere.
+    /// Deletes the local session after the new node has confirmed the handover.
     pub(crate) async fn confirm_moved(&self, client_id: &str, to: Epoch) -> Result<Bytes, String> {
         let client_id = named(client_id)?;
         let Ok(session) = self.sessions.held_or_kept(&client_id).await else { return encode(&Reply::Unavailable) };
@@ -107,8 +111,8 @@ impl Handover {
         encode(&Reply::Done(Done::Yes { changed: true }))
     }
 
-    /// Waits, not for long, for the verdicts of what the client published last. What is copied counts only while this node
-    /// holds its lease: once it is counted out, the others acknowledge messages that never came here.
+    /// Copies the session after a short wait for the outcomes of the client's last publishes. The copy is valid only
+    /// while this node holds its lease: once it is fenced, other nodes acknowledge messages that never arrive here.
     pub(super) async fn settled(
         &self,
         session: &ClientSession,
@@ -132,7 +136,7 @@ impl Handover {
         };
         let (reply, left_out) = encode_session(copied)?;
         if left_out > 0 {
-            tracing::warn!(left_out, "a session that moves is too large, its newest messages are dropped");
+            tracing::warn!(left_out, "session is too large to hand over; its newest messages were dropped");
             (0..left_out).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
         }
         Ok(reply)

@@ -1,4 +1,5 @@
-//! From the inboxes of one group to this node's connections: learn which have more, read them, and report how far they are.
+//! Reads new messages from the inboxes for this node's connections, and reports their delivery progress to the inbox
+//! groups.
 
 use crate::{
     client_session::ClientSession,
@@ -24,11 +25,11 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-/// Inboxes in one read.
+/// Maximum number of inboxes in one read.
 const READ_AT_ONCE: usize = 512;
-/// Lines in one operation.
+/// Maximum number of progress reports in one operation.
 const REPORTED_AT_ONCE: usize = 64;
-/// Shortest time between two rounds of reports that nobody waits for.
+/// Minimum time between two rounds of progress reports, unless a connection is waiting for one.
 const REPORT_EVERY: Duration = Duration::from_millis(100);
 
 /// Reads the inboxes of this node's connections and reports their progress.
@@ -75,7 +76,7 @@ impl InboxReader {
         tokio::join!(readers.watch(), read, self.report_progress(&readers), readers.resolve_barriers());
     }
 
-    /// One read for each of the sessions. False when the group gave no answer.
+    /// Reads one page for each session. Returns false if the group did not respond.
     pub(crate) async fn read_inboxes(&self, readers: &Readers, sessions: Vec<Arc<ClientSession>>) -> bool {
         let begun = sessions.into_iter().filter_map(|session| Some((session.begin_read()?, session)));
         let (asks, mut sessions): (Vec<_>, Vec<_>) = begun.unzip();
@@ -86,7 +87,7 @@ impl InboxReader {
         let pages = link.log.read(link.id, LogIndex(link.heard.load(Ordering::SeqCst)), asks).await;
         let answered = pages.is_ok();
         if !answered {
-            // The fault may lie with the first inbox alone.
+            // The first inbox alone may have caused the failure, so retry it last.
             sessions.rotate_left(1);
         }
         let mut pages = pages.into_iter().flatten();
@@ -128,7 +129,7 @@ impl InboxReader {
             });
             let proposals: Vec<_> = proposals.collect();
             for (reports, proposed) in proposals {
-                // Otherwise the serving term is over, and with it these connections.
+                // Any other outcome means that the serving term has ended, which also closes these connections.
                 let (stale, is_bounded_by_count) = match proposed.await {
                     Ok(Outcome::Reported(stale)) => (stale, false),
                     Ok(Outcome::ReportedByCount(stale)) => (stale, true),

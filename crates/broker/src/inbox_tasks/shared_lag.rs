@@ -1,8 +1,8 @@
-//! How far the members of shared subscriptions on this node are behind: messages they were given and have not acknowledged.
-//! A member with an inbox counts on the node that leads its inbox group.
+//! Measures the lag of shared subscriptions: the messages that were assigned to members and are not acknowledged yet. A
+//! member with an inbox is counted on the node that leads its inbox group.
 //!
-//! Counted now and then, not with every message. Clients choose the names of groups, so only so many of them become labels
-//! of a metric; one more metric counts all.
+//! The lag is sampled periodically, not per message. Clients choose the group names, so only a limited number of them
+//! become metric labels. A separate metric holds the total.
 
 use crate::{
     inboxes::{Inboxes, queries::answer_if_leader},
@@ -15,22 +15,21 @@ use rollcall_inbox::{Answer, Query};
 use rollcall_types::SHARE_PREFIX;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// All groups together.
+/// The total lag of all shared subscriptions.
 const LAG: &str = "rollcall_shared_lag";
-/// One group, by its whole filter.
+/// The lag of one shared subscription, labelled with its full filter.
 const GROUP_LAG: &str = "rollcall_shared_group_lag";
-/// Groups that have a value of their own, for as long as the process runs.
+/// Maximum number of shared subscriptions with their own gauge. A gauge stays until the process exits.
 const GROUPS_NAMED_MAX: usize = 100;
-/// Members that are looked at before others have their turn.
+/// Number of members that are checked before yielding to other tasks.
 const MEMBERS_AT_ONCE: usize = 64;
-/// Shared subscriptions that are read from an inbox group at once.
+/// Number of shared subscriptions per query to an inbox group.
 const FILTERS_AT_ONCE: u32 = 16;
 
 /// Updates the lag metrics of shared subscriptions.
 pub struct SharedLag {
     subscriptions: Arc<Subscriptions>,
     inboxes: Arc<Inboxes>,
-    /// The groups that have their own gauge.
     named_groups: Mutex<BTreeMap<Arc<str>, Gauge>>,
 }
 
@@ -43,7 +42,7 @@ impl SharedLag {
         })
     }
 
-    /// Counts what the shared subscriptions of this node are behind. To be called every now and then.
+    /// Measures the lag on this node and updates the gauges. Call it periodically.
     pub async fn count_shared_lag(&self) {
         let mut lags = self.lags_in_inboxes().await;
         for (looked_at, (group, member)) in self.subscriptions.members().into_iter().enumerate() {

@@ -1,5 +1,5 @@
-//! The inbox groups as the broker uses them. They store the subscriptions and the QoS 1 and 2 messages of persistent sessions.
-//! QoS 0 messages go directly to the connection, as for any session.
+//! The broker's access to the inbox groups, which store the subscriptions and the QoS 1 and 2 messages of persistent
+//! sessions. QoS 0 messages go directly to the connection, as for any session.
 
 pub(crate) mod pressure;
 pub(crate) mod queries;
@@ -41,12 +41,12 @@ impl Inboxes {
         })
     }
 
-    /// `None` until the cluster has founded its inbox groups.
+    /// Returns `None` until the cluster has bootstrapped its inbox groups.
     pub(crate) fn inbox_log(&self) -> Option<&Arc<dyn InboxLog>> {
         self.log.as_ref().filter(|log| log.is_founded())
     }
 
-    /// Of the groups that this node leads.
+    /// Counts the offline sessions in the inbox groups that this node leads.
     pub(crate) fn sessions_away(&self) -> usize {
         self.sum_of_led_groups(|counts| counts.sessions_away)
     }
@@ -65,7 +65,7 @@ impl Inboxes {
     }
 }
 
-/// The message with what is left of its expiry, for another entry of a log.
+/// Sets the message's expiry interval to the remaining time, before the message is written to another log entry.
 pub(crate) fn expiring_in(mut message: Arc<Message>, ms: Option<u64>) -> Arc<Message> {
     if let Some(ms) = ms {
         Arc::make_mut(&mut message).properties.expiry_s = u32::try_from(ms.div_ceil(1000)).ok();

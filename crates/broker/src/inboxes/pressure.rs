@@ -1,5 +1,6 @@
-//! A QoS 2 message reaches other groups after its PUBREC, so no outcome tells its publisher of slow consumers there. This node
-//! asks instead: for a sample of its messages, and for all of them while the group is pressed.
+//! Probes inbox groups for slow consumers. A QoS 2 message reaches other inbox groups only after its PUBREC, so its
+//! outcome cannot report their congestion. This node queries the group instead: for a sample of its messages, and for
+//! every message while the group is congested.
 
 use rollcall_contracts::InboxLog;
 use rollcall_inbox::{Answer, Query};
@@ -10,16 +11,17 @@ use std::{
 };
 use tokio::time::{Instant, timeout_at};
 
-/// One question for so many bytes. A prime number of small messages, so that no topic among a few is always passed over.
+/// One probe is sent per this many bytes. The factor is prime, so that sampling cannot always miss one of a few
+/// alternating topics.
 const SAMPLE_BYTES: u64 = 127 * MESSAGE_BYTES_MIN;
-/// No message counts less.
+/// A smaller message counts as this many bytes.
 const MESSAGE_BYTES_MIN: u64 = 8 * 1024;
-/// So long after an answer that shows pressure, every message asks.
+/// After a response that reports congestion, every message triggers a probe for this long.
 const PRESSED_FOR_MS: u64 = 1000;
-/// No acknowledgement waits for an answer beyond this time from its publish.
+/// Maximum time that an acknowledgement waits for a probe, measured from the publish.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
-/// What this node knows of one group's pressure.
+/// The sampling and congestion state for one inbox group.
 #[derive(Default)]
 pub(crate) struct PressureProbe {
     bytes: AtomicU64,
@@ -27,14 +29,14 @@ pub(crate) struct PressureProbe {
 }
 
 impl PressureProbe {
-    /// Counts a message, and says whether to ask for it.
+    /// Counts a message and returns true if it should trigger a probe.
     pub(crate) fn is_due(&self, bytes: usize, now: BootTime) -> bool {
         let bytes = MESSAGE_BYTES_MIN.max(bytes as u64);
         let is_sample = self.bytes.fetch_add(bytes, Ordering::Relaxed) % SAMPLE_BYTES + bytes >= SAMPLE_BYTES;
         is_sample || now.0 < self.pressed_until_ms.load(Ordering::Relaxed)
     }
 
-    /// The pressure of the topic's subscribers; 0 without an answer.
+    /// Queries the queue pressure of the topic's subscribers. Returns 0 if the query fails or times out.
     pub(crate) async fn ask(
         &self,
         log: &dyn InboxLog,

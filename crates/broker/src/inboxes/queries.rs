@@ -1,4 +1,4 @@
-//! What operators ask of the inbox groups, and change in them, from any node.
+//! Queries and changes the sessions in the inbox groups, mainly for operators. These calls work from any node.
 
 use crate::inboxes::Inboxes;
 use futures_util::future::try_join_all;
@@ -7,14 +7,14 @@ use rollcall_inbox::{Answer, Housekeeping, Outcome, Query, SessionView};
 use rollcall_types::{ClientId, Epoch, InboxGroup};
 
 impl Inboxes {
-    /// The client's session as its group has it.
+    /// Reads the client's session from its inbox group.
     pub(crate) async fn session_in_inbox(&self, client_id: &ClientId) -> Result<Option<SessionView>, ControlError> {
         let Some(log) = self.inbox_log() else { return Ok(None) };
         let found = sessions(&**log, log.group_of(client_id), Query::Session(client_id.clone())).await?;
         Ok(found.into_iter().next())
     }
 
-    /// The same as operators see it.
+    /// Returns the client's session in the form shown to operators.
     pub(crate) async fn describe_session(&self, client_id: &ClientId) -> Result<PersistentSession, ControlError> {
         let (view, log) =
             self.session_in_inbox(client_id).await?.zip(self.inbox_log()).ok_or(ControlError::NoSession)?;
@@ -36,7 +36,8 @@ impl Inboxes {
         Ok(SessionPage { sessions, next })
     }
 
-    /// Takes a subscription from a session that is away since this epoch. False when it is not, or has no such one.
+    /// Removes a subscription from an offline session whose last connection had this epoch. Returns false if there is
+    /// no such session or subscription.
     pub(crate) async fn revoke_in_inbox(
         &self,
         client_id: &ClientId,
@@ -47,7 +48,7 @@ impl Inboxes {
         Ok(self.change_inbox(client_id, step).await? != Outcome::Stale)
     }
 
-    /// Ends the session, unless it was attached under a later epoch. Gives the epoch of its last connection.
+    /// Ends the session, unless it was attached under a later epoch. Returns the epoch of its last connection.
     pub(crate) async fn delete_in_inbox(
         &self,
         client_id: &ClientId,
@@ -67,7 +68,7 @@ impl Inboxes {
     }
 }
 
-/// From the replica here, if this node leads the group.
+/// Runs the query on the local replica if this node leads the group.
 pub(crate) fn answer_if_leader(log: &dyn InboxLog, group: InboxGroup, query: &Query) -> Option<Answer> {
     let mut answer = None;
     log.look_if_leader(group, &mut |state, now| answer = Some(state.answer(query, now)));
@@ -81,7 +82,7 @@ async fn sessions(log: &dyn InboxLog, group: InboxGroup, query: Query) -> Result
     }
 }
 
-/// Adds how many messages each session has lost.
+/// Adds each session's count of dropped messages.
 async fn with_drops(
     log: &dyn InboxLog,
     group: InboxGroup,
@@ -98,7 +99,7 @@ async fn with_drops(
     Ok(views.into_iter().zip(dropped).map(|(view, dropped)| PersistentSession::new(view, dropped)).collect())
 }
 
-/// So many sessions of one group; fewer only when there are no more.
+/// Reads sessions from one group, page by page, until the limit is reached or none remain.
 async fn first_sessions(
     log: &dyn InboxLog,
     group: InboxGroup,

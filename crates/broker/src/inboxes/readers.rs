@@ -1,4 +1,4 @@
-//! The connections of this node that are attached to one inbox group.
+//! Tracks the local connections attached to one inbox group, notifies them of new messages and resolves their barriers.
 
 use crate::{
     client_session::{ClientSession, inbox_link::GroupLink},
@@ -14,11 +14,12 @@ use std::{
 };
 use tokio::{sync::Notify, time::sleep};
 
-/// Inboxes in one query.
+/// Maximum inboxes per barrier query.
 const RESOLVED_AT_ONCE: usize = 4096;
 
 impl Readers {
-    /// Asks the group where the inboxes end. Without an answer the barriers are removed, and order is not kept.
+    /// Resolves barriers in a loop by querying the end position of each inbox. If a query fails, its barriers are
+    /// removed and message order is not guaranteed.
     pub(crate) async fn resolve_barriers(&self) {
         loop {
             for attachments in self.link.to_resolve.take().await.chunks(RESOLVED_AT_ONCE) {
@@ -38,7 +39,7 @@ impl Readers {
     }
 }
 
-/// The connections of this node in one group.
+/// The local connections attached to one inbox group.
 pub(crate) struct Readers {
     pub(crate) link: Arc<GroupLink>,
     pub(crate) sessions: Mutex<BTreeMap<Attachment, Arc<ClientSession>>>,
@@ -62,7 +63,7 @@ impl Readers {
     }
 }
 
-/// Pause after a group gave no answer.
+/// Delay before retrying a failed request to an inbox group.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
 impl Readers {
@@ -77,7 +78,8 @@ impl Readers {
                 continue;
             };
             after = after.max(changed.through);
-            // First: a connection that is not entered yet then finds it with its first read.
+            // Update the index first, so that a connection that is not registered yet sees the change in its first
+            // read.
             self.link.heard.fetch_max(after.0, Ordering::SeqCst);
             let sessions = match changed.attachments {
                 Some(attachments) => self.find(&attachments),

@@ -1,4 +1,4 @@
-//! Proposals to the inbox groups.
+//! Proposes subscriptions and messages to the inbox groups.
 
 use crate::{client_session::inbox_link::InboxLink, inboxes::Inboxes};
 use futures_util::future::OptionFuture;
@@ -8,14 +8,16 @@ use rollcall_types::{InboxGroup, Incarnation, Message};
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
-/// Longest wait for the messages on the old path. They have QoS 0 on one side of the change, so a silent node does not block it.
+/// Maximum wait for in-flight messages when a subscription switches between direct delivery and the inbox. They have
+/// QoS 0 before or after the switch, so an unresponsive node need not block it.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Longest wait of a message for room in the queue to a group.
+/// Maximum time that a message waits for capacity in the proposal queue of an inbox group.
 pub(crate) const ROOM_WITHIN: Duration = Duration::from_secs(10);
 
 impl Inboxes {
-    /// Returns when the messages that this node has accepted so far are in their inbox groups.
+    /// Waits until the messages that this node has accepted so far are in their inbox groups, at most
+    /// [`FLUSH_TIMEOUT`].
     pub(crate) async fn flush_inbox_writes(&self) {
         if let Some(log) = self.inbox_log() {
             let _ = timeout(FLUSH_TIMEOUT, log.flush()).await;
@@ -35,7 +37,8 @@ impl Inboxes {
         })
     }
 
-    /// `None` when the queues to all these groups have room.
+    /// Returns a future that waits for the first full proposal queue among these groups, or `None` if all have
+    /// capacity.
     pub(crate) fn inbox_room(&self, mut groups: impl Iterator<Item = InboxGroup>) -> Option<Room> {
         let log = self.log.as_ref()?;
         groups.find_map(|group| log.room(group))
@@ -50,7 +53,8 @@ impl Inboxes {
         self.log.as_ref().map(|log| log.propose(group, incarnation, Operation::Publish(publish))).into()
     }
 
-    /// Offers a message to the members of a shared subscription in one group. False when none has taken it.
+    /// Offers a message to the members of a shared subscription in one inbox group. Returns false if no member accepted
+    /// it.
     pub(crate) async fn offer_to_members(
         &self,
         group: InboxGroup,

@@ -1,4 +1,4 @@
-//! Requests to the brokers of other nodes.
+//! Sends requests to the brokers of other nodes.
 
 pub(crate) mod wire;
 
@@ -8,32 +8,31 @@ use rollcall_contracts::{CallError, SessionLinks};
 use rollcall_types::NodeId;
 use std::{sync::Arc, time::Duration};
 
-/// Longest wait for one answer about the session.
+/// Timeout for one request to another node's broker.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
 
-/// What a node says.
 pub(crate) enum Answer {
     Said(Reply),
-    /// It does not know what it is asked, or has only just started.
+    /// The request or reply could not be encoded or decoded, or the peer has only just started.
     Refused,
-    /// Whether it heard the question is not known.
+    /// The call failed or timed out, so the peer may or may not have received the request.
     Silence,
 }
 
-/// Asks the broker of another node.
+/// Sends a request to the broker of another node and decodes the reply.
 pub(crate) async fn ask(links: &dyn SessionLinks, node: NodeId, request: &Request, within: Duration) -> Answer {
     let Ok(request) = encode(request) else { return Answer::Refused };
     let answer = match links.ask(node, request, within).await {
         Ok(answer) => decode(&answer),
         Err(CallError::Refused(why)) => Err(why),
         Err(error) => {
-            tracing::debug!(%node, %error, "a node said nothing of a session");
+            tracing::debug!(%node, %error, "session request to a peer failed or timed out");
             return Answer::Silence;
         }
     };
     answer.map_or_else(
         |why| {
-            tracing::debug!(%node, %why, "a node does not answer a question about a session");
+            tracing::debug!(%node, %why, "peer rejected a session request or sent an invalid reply");
             Answer::Refused
         },
         Answer::Said,
@@ -65,7 +64,7 @@ impl PeerClient {
         }
     }
 
-    /// Sends a request that names this node to all others, and ignores their replies.
+    /// Builds a request from this node's id and sends it to all other nodes. Waits for the replies and discards them.
     pub(crate) async fn ask_other_nodes(&self, request: impl FnOnce(NodeId) -> Request, timeout: Duration) {
         let Some(links) = self.links.as_deref() else { return };
         let request = request(links.me());

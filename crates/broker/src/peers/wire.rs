@@ -1,4 +1,4 @@
-//! What brokers say to each other about a session that moves: one version byte, then postcard.
+//! The wire format of requests and replies between brokers: one version byte, followed by postcard.
 
 use crate::client_session::moving::Copied;
 use bytes::Bytes;
@@ -12,118 +12,114 @@ pub(crate) fn named(client_id: &str) -> Result<ClientId, String> {
     ClientId::new(client_id).map_err(|error| error.to_string())
 }
 
-/// The version written by this program; another one is refused.
+/// The format version that this release writes. Other versions are rejected.
 const VERSION: u8 = 1;
 
-/// Largest answer with a session in it, in bytes: well below what one call between nodes carries.
+/// Maximum size of a reply that contains a session. It is well below the size limit for calls between nodes.
 pub(crate) const SESSION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// What is asked.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Variants are encoded by position, so unused positions stay reserved.
     Reserved0,
-    /// Wait until what this node sent to that one before has been taken.
+    /// Waits until the node `to` has received all messages that the recipient of this request has sent to it.
     Flush {
         to: NodeId,
     },
     Reserved2,
-    /// The client began anew elsewhere: the session is over.
+    /// Ends the session, because its client made a clean start on another node.
     Discard {
         client_id: String,
         epoch: Epoch,
     },
-    /// What has this node of the client? Nothing changes.
+    /// Returns the epoch and subscriptions of the client's session. Read-only.
     Held {
         client_id: String,
     },
-    /// Subscribe the session of the connection of this epoch.
+    /// Adds a subscription to the session of the connection with this epoch.
     Subscribe {
         client_id: String,
         epoch: Epoch,
         wanted: MovedSubscription,
     },
-    /// Take a subscription from the session last served under this epoch.
+    /// Removes a subscription from the session whose last connection had this epoch.
     Unsubscribe {
         client_id: String,
         epoch: Epoch,
         filter: String,
     },
-    /// End the session last served under this epoch or an earlier one, and its connection.
+    /// Ends the session and its connection, if the epoch of its last connection is at most `up_to`.
     End {
         client_id: String,
         up_to: Epoch,
     },
-    /// Who wants what on this node? Nothing changes.
+    /// Lists the filters that have subscribers on the node. Read-only.
     Interests {
         prefix: String,
         after: String,
         most: u32,
         with_members: bool,
     },
-    /// Has this node a session of the client? Its connection has to leave it.
+    /// Looks up the client's session for a handover, and closes its connection if it has one.
     Seek(Seek),
-    /// What is in the session last served under this epoch, for the claim `to`? It stays until that is confirmed. Events up to
-    /// these places must be in it, if they come in time.
+    /// Exports the session whose last connection had this epoch, for the claim `to`. The session stays until the
+    /// handover is confirmed. The export first waits, with a timeout, for the events up to these feed positions.
     Copy {
         client_id: String,
         epoch: Epoch,
         to: Epoch,
         events: Vec<(PartitionId, FeedPosition)>,
     },
-    /// The session goes on under the claim `to`, on the node that says so.
+    /// Confirms that the sender has imported the session under the claim `to`.
     Confirm {
         client_id: String,
         to: Epoch,
     },
-    /// Which connections did this node refuse lately, with this text in id, account or address? Nothing changes.
+    /// Lists recently rejected connections whose client id, user name or address contains the text. Read-only.
     Refusals {
         text: String,
         most: u32,
     },
-    /// Wait until the messages that this node has accepted so far are in their inbox groups.
+    /// Waits until the messages that the node has accepted so far are in their inbox groups.
     FlushInboxWrites,
 }
 
-/// Which session is sought.
+/// Identifies the session to locate for a handover.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Seek {
     pub(crate) client_id: String,
     pub(crate) username: String,
-    /// In whose feed the claims of the client are.
+    /// The partition whose feed contains the client's claims.
     pub(crate) partition: PartitionId,
-    /// The last claim on record before the one that it is for.
+    /// The last recorded claim before the new one.
     pub(crate) last: Epoch,
-    /// The one that it is for.
+    /// The new claim that needs the session.
     pub(crate) to: Epoch,
 }
 
-/// The answers.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
-    /// No such session, or no more.
+    /// The session does not exist on this node.
     None,
     Reserved1,
-    /// All was taken.
     Flushed,
     Reserved3,
-    /// Whether it is here cannot be known now.
+    /// The node cannot determine or export the session's state right now.
     Unavailable,
-    /// The session of the client, last served under this epoch.
+    /// The client's session, with the epoch of its last connection.
     Held {
         epoch: Epoch,
         subscriptions: Vec<MovedSubscription>,
     },
-    /// What became of a change.
     Done(Done),
-    /// Filters in their order, and whether there are more.
+    /// One page of filters in sorted order.
     Interests {
         interests: Vec<InterestHere>,
         more: bool,
     },
-    /// What is in the session, which is still here.
+    /// The exported session, which stays on the replying node until the handover is confirmed.
     Copied(Box<Copied>),
-    /// The latest first.
+    /// Rejected connections, newest first.
     Refusals(Vec<Refusal>),
 }
 
@@ -143,26 +139,28 @@ pub(crate) struct MemberHere {
     pub(crate) lag: u32,
 }
 
-/// What became of a change that an operator asked for.
+/// The result of a session change that another node requested.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Done {
-    /// It is done; whether something is there that was not, or is there no more that was.
-    Yes { changed: bool },
-    /// No connection of that epoch is here.
+    /// The request succeeded. `changed` is true if it added or removed something.
+    Yes {
+        changed: bool,
+    },
+    /// The node has no connection with that epoch.
     NotConnected,
-    /// No session of that epoch is here.
+    /// The node has no session with that epoch.
     NoSession,
-    /// There is no such subscription.
     NotSubscribed,
-    /// The client may not.
+    /// The client lacks permission for the subscription.
     NotAuthorized,
-    /// A limit is reached.
     LimitReached,
-    /// Not now.
-    NotNow { may_have_happened: bool },
+    /// The request failed temporarily.
+    NotNow {
+        may_have_happened: bool,
+    },
 }
 
-/// One subscription of a session that moves.
+/// A subscription in the form that brokers exchange.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct MovedSubscription {
     pub(crate) filter: String,
@@ -179,13 +177,13 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => postcard::from_bytes(rest).map_err(|error| error.to_string()),
-        Some((version, _)) => Err(format!("version {version} is not known")),
-        None => Err("empty".to_owned()),
+        Some((version, _)) => Err(format!("unsupported peer message version {version}")),
+        None => Err("empty peer message".to_owned()),
     }
 }
 
-/// The answer with the session, cut to what one call may carry: what was sent to the client already goes first, then the
-/// beginning of what waits, so that no message overtakes one that is missing. Gives how many were left out.
+/// Encodes the reply for an exported session, truncated to [`SESSION_BYTES_MAX`]. In-flight messages have priority,
+/// then the oldest queued ones, so no message overtakes a dropped one. Also returns the number of messages dropped.
 pub(crate) fn encode_session(mut copied: Copied) -> Result<(Bytes, usize), String> {
     let mut left_out = 0;
     loop {
@@ -197,7 +195,9 @@ pub(crate) fn encode_session(mut copied: Copied) -> Result<(Bytes, usize), Strin
         let fitting = |count: usize| (count * (SESSION_BYTES_MAX / 1024) / (reply.len() / 1024)).min(count - 1);
         let (queued, under_way) = (state.queue.len(), state.under_way.len());
         match (queued, under_way) {
-            (0, 0) => return Err("a session too large to move".to_owned()),
+            (0, 0) => {
+                return Err("the session is too large to move to another node, even without its messages".to_owned());
+            }
             (0, _) => state.under_way.truncate(fitting(under_way)),
             _ => state.queue.truncate(fitting(queued)),
         }

@@ -1,4 +1,4 @@
-//! Full queues as publishers and operators see them: the check of the policy `reject`, and the report of an overflow.
+//! Implements the queue policy `reject`: checks before delivery that a message fits into its subscribers' queues.
 
 use crate::{
     config::BrokerConfig, inboxes::Inboxes, publish::point_to_point::target, resources::Resources,
@@ -28,7 +28,8 @@ impl QueueCheck {
         })
     }
 
-    /// Checks all inboxes, and the clean sessions of this node. `None` if an inbox group does not answer.
+    /// Returns whether a subscriber's queue is full, checking all inboxes and this node's clean sessions. Returns
+    /// `None` if an inbox group does not respond.
     pub(super) async fn finds_full_queue(&self, publisher: &ClientId, message: &Message) -> Option<bool> {
         let bytes = counted_bytes(message);
         let (mut here, _) = self.subscriptions.wanted(message, None, &NodeDelivery::plain());
@@ -40,7 +41,7 @@ impl QueueCheck {
         if let Some(routes_known) = self.peers.inbox_routes_pending() {
             routes_known.await.then_some(())?;
         }
-        // Each check lists queues of which one must have space.
+        // Each check is a list of queues, at least one of which must have space.
         let mut checks: Vec<Vec<(InboxGroup, FillTarget)>> = Vec::new();
         if let Some(client_id) = target(&message.topic).and_then(|id| ClientId::new(id).ok()) {
             checks.push(vec![(log.group_of(&client_id), FillTarget::Client(client_id))]);
@@ -62,7 +63,8 @@ impl QueueCheck {
         Some(full?.contains(&true))
     }
 
-    /// `None` if a member has no inbox: only the delivery shows whether it has space.
+    /// Returns the inbox queues of a shared subscription's members. Returns `None` if a member has no inbox, because
+    /// only the delivery shows whether that member has space.
     fn member_queues(&self, filter: &Arc<str>) -> Option<Vec<(InboxGroup, FillTarget)>> {
         let queue = |(home, _)| match home {
             Home::Inboxes(group) => Some((group, FillTarget::Shared(filter.clone()))),
@@ -73,7 +75,8 @@ impl QueueCheck {
     }
 }
 
-/// The replica on this node is trusted only while the queues are far from their limits.
+/// Returns whether the queried queue is full. The local replica is trusted only while the queues are far from their
+/// limits.
 async fn is_full(log: &dyn InboxLog, group: InboxGroup, query: FillQuery) -> Option<bool> {
     let query = Query::Fill(Box::new(query));
     if log.peek(group, &query) == Some(Answer::Fill(Fill::Low)) {

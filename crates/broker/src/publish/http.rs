@@ -1,4 +1,4 @@
-//! The entry to the publish path for HTTP callers.
+//! The entry point of the publish path for HTTP callers.
 
 use crate::{
     delivery::verdict::Published,
@@ -12,7 +12,7 @@ use rollcall_types::Message;
 use std::sync::Arc;
 
 impl Publisher {
-    /// Publishes for an HTTP caller.
+    /// Authorizes and publishes the message of an HTTP caller, and waits for the outcome.
     pub(crate) async fn publish_without_connection(
         self: &Arc<Self>,
         from: HttpPublisher,
@@ -31,7 +31,7 @@ impl Publisher {
         let origin = WithoutConnection { incarnation, client_id: from.client_id };
         let verdict = match self.check_queues(&origin, &Arc::new(message), true) {
             Published::Now(verdict) => verdict,
-            // A task, so that a message is not retained without being delivered when the caller disconnects.
+            // Runs as a task, so that a caller that disconnects cannot leave a message retained but undelivered.
             published => self.publish_tasks.spawn(published.verdict()).await.unwrap_or(PublishVerdict::Failed),
         };
         match verdict {
@@ -41,7 +41,7 @@ impl Publisher {
             PublishVerdict::QueueFull { .. } => Err(PublishError::QueueFull),
             PublishVerdict::Unavailable { may_have_happened } => Err(PublishError::Unavailable { may_have_happened }),
             PublishVerdict::Failed => Err(PublishError::Unavailable { may_have_happened: true }),
-            // Decided above, before the message went its way.
+            // Authorization and quota were checked above, so these outcomes do not occur.
             PublishVerdict::NotAuthorized => Err(PublishError::NotAuthorized),
             PublishVerdict::OverQuota { .. } => Err(PublishError::Unavailable { may_have_happened: false }),
         }

@@ -1,7 +1,7 @@
-//! From a publisher into the inbox groups. It is acknowledged when all of them have committed the message.
+//! Writes published messages to the inbox groups. A publish is acknowledged once all its groups have committed it.
 //!
-//! A QoS 2 message of a client with an inbox is committed in that client's group alone, with its packet identifier. The other
-//! groups take it from there, so it is in all of them once or in none.
+//! A QoS 2 message from a client with an inbox is committed only in that client's group, together with its packet
+//! identifier. The other groups ingest it from there, so it reaches all of them exactly once, or none.
 
 use crate::{
     client_session::{backpressure::wait_for_pressure, inbox_link::InboxLink},
@@ -24,7 +24,7 @@ use std::{num::NonZeroU16, sync::Arc};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// The groups that want a message.
+/// The inbox groups that have subscribers for a message, with the recipients in each.
 pub(crate) type Wanting = Vec<(InboxGroup, Recipients)>;
 
 /// Commits published messages to the inbox groups.
@@ -47,7 +47,7 @@ impl InboxWriter {
         })
     }
 
-    /// Proposes the message to each group now. Resolves when all have it.
+    /// Proposes the message to each group immediately. The future resolves when all groups have committed it.
     pub(crate) fn write_to_inboxes(
         self: &Arc<Self>,
         from: &impl Origin,
@@ -77,7 +77,7 @@ impl InboxWriter {
         })
     }
 
-    /// Slows a publisher down before an inbox is full.
+    /// Delays the acknowledgement to slow the publisher down before an inbox is full.
     async fn ease_inboxes(&self, began: Instant, pressure: u32) {
         if pressure > 0 {
             self.metrics.acknowledgements_delayed.increment(1);
@@ -85,8 +85,8 @@ impl InboxWriter {
         }
     }
 
-    /// Commits a QoS 2 message with its identifier, once the sessions without an inbox have it: afterwards nobody would
-    /// bring it to them again.
+    /// Commits a QoS 2 message with its packet identifier. The sessions without an inbox must receive the message
+    /// first, because it is never dispatched again after the commit.
     pub(super) fn accept(
         self: &Arc<Self>,
         (from, packet_id): (Arc<Connection>, NonZeroU16),
@@ -121,7 +121,8 @@ impl InboxWriter {
             match outcome {
                 // Nothing was proposed.
                 Err(rejected @ PublishVerdict::QueueFull { .. }) => return Err(rejected),
-                // A refusal would free an identifier that may be noted.
+                // Disconnect instead of refusing: a refusal would free a packet identifier that the inbox may have
+                // recorded.
                 Err(_) => from.order(Order::NodeLost),
                 Ok(_) => from.order(Order::Takeover),
             };
@@ -130,7 +131,8 @@ impl InboxWriter {
         Published::Later(LaterVerdict { matched: true, all })
     }
 
-    /// Proposes behind the client's earlier messages, once `direct` is accepted. At most as many wait as it has under way.
+    /// Proposes the operation after the client's earlier messages, once `direct` is accepted. The client's in-flight
+    /// limit bounds the number of waiting proposals.
     fn propose_in_turn(
         &self,
         link: &InboxLink,

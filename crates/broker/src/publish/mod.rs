@@ -52,7 +52,7 @@ use std::{
 };
 use tokio_util::task::TaskTracker;
 
-/// What the sessions of this node made of a publish.
+/// The result of delivering a publish to this node's sessions.
 struct TakenHere {
     matched: bool,
     unserved: Vec<Arc<str>>,
@@ -113,8 +113,8 @@ impl Publisher {
         })
     }
 
-    /// A client publishes. Charged before anything else is done for it; never waits. Unless something has to come first,
-    /// the sessions of this node have taken charge when it returns.
+    /// Runs the publish path for an MQTT client without blocking. Unless the result is [`Published::First`], this
+    /// node's sessions have queued an accepted message on return.
     pub fn publish(
         self: &Arc<Self>,
         from: &Arc<Connection>,
@@ -127,8 +127,8 @@ impl Publisher {
         self.check_queues(&Client(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
     }
 
-    /// Hands on a message that was admitted before, now that there is room for it ([`Publisher::room_to_publish`]) or what had to
-    /// come first was not possible: neither counted nor charged again.
+    /// Resumes at step 2 for a message that was already authorized, without counting or charging it again. Call it
+    /// after [`Publisher::room_to_publish`], or to retry after a temporary failure.
     pub fn publish_again(
         self: &Arc<Self>,
         from: &Arc<Connection>,
@@ -138,14 +138,14 @@ impl Publisher {
         self.check_queues(&Client(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
     }
 
-    /// Counts, checks and charges what a client publishes.
+    /// Step 1: Counts the message, checks the client's permission and charges the rate limits.
     fn authorize(&self, from: &Connection, message: &Message) -> Result<(), PublishVerdict> {
         self.metrics.received(message.qos);
         if !self.admission.may_publish(&from.account, from.client_id.as_str(), message, from.source) {
             self.metrics.dropped(DropReason::NotAuthorized);
             return Err(PublishVerdict::NotAuthorized);
         }
-        // Before the instance's quota, so that one client beyond its own takes nothing from it.
+        // The client's limit is checked first, so that a client above it uses none of the instance's quota.
         let most = self.config.client_messages_per_second;
         if most > 0
             && let Err(retry_after_ms) = from.rate.lock().take(most, self.lease.now())
@@ -159,7 +159,8 @@ impl Publisher {
         })
     }
 
-    /// Under the policy `reject`, checks first that the message fits, so that a rejected one reaches no subscriber.
+    /// Step 2: Under the policy `reject`, checks that the message fits, so that a rejected message reaches no
+    /// subscriber.
     fn check_queues<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>, acknowledged: bool) -> Published {
         if self.config.queue_policy != QueuePolicy::Reject || message.qos == QoS::AtMostOnce {
             return self.dispatch(from, message, acknowledged);
@@ -177,7 +178,8 @@ impl Publisher {
         })))
     }
 
-    /// A message that is admitted goes its way. `acknowledged`: its publisher hears what becomes of it.
+    /// Step 3: For QoS 1 and 2, waits until this node knows the routes of the inbox groups. `acknowledged` is true if
+    /// the publisher waits for the outcome.
     pub(crate) fn dispatch<O: Origin>(
         self: &Arc<Self>,
         from: &O,
@@ -198,7 +200,7 @@ impl Publisher {
         self.retain_and_route(from, message, acknowledged)
     }
 
-    /// The same once this node knows which inbox groups want what.
+    /// Step 4: Stores a retained message and sends a point-to-point message to its client, then routes the message.
     fn retain_and_route<O: Origin>(
         self: &Arc<Self>,
         from: &O,
@@ -217,7 +219,8 @@ impl Publisher {
         self.route(from, message)
     }
 
-    /// A retained message is committed before anybody gets it, so that one that is refused leaves no trace.
+    /// Runs the part of step 4 that must wait. A retained message is committed before it is routed, so that no
+    /// subscriber receives a message that the store refuses.
     async fn commit_then_route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> Published {
         let mut slow = Slow::default();
         let sent = match target(&message.topic) {
@@ -240,7 +243,7 @@ impl Publisher {
         }
     }
 
-    /// What becomes of a message that went to one client and to whoever is subscribed to its topic.
+    /// Combines the outcome of a point-to-point delivery with the outcome of routing the same message to subscribers.
     async fn merge_direct_result(&self, mut spread: Published, reached: bool, eased: Option<Eased>) -> Published {
         while let Published::First(first) = spread {
             spread = first.await;
@@ -266,8 +269,8 @@ impl Publisher {
         }
     }
 
-    /// To everybody who wants it. Where the queue to a peer or an inbox group is full, that comes first: it is how the publisher
-    /// is slowed down.
+    /// Step 5: Routes the message to all subscribers. If the queue to a peer or an inbox group is full, it first waits
+    /// for capacity, which slows the publisher down.
     fn route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> Published {
         let mut spread = self.peers.spread(&message.topic, message.qos, from.client_hash());
         if message.qos == QoS::ExactlyOnce {
@@ -279,7 +282,7 @@ impl Publisher {
         }
         let (wanting, id) = (std::mem::take(&mut spread.inboxes), spread.here.id);
         let room = match &noted {
-            // Nothing can be noted any more, and the client will send it again.
+            // The ended session cannot record the packet identifier. The client will resend the message.
             Some((connection, _)) if connection.session.is_over() => return Published::Now(PublishVerdict::Failed),
             Some((connection, _)) => self.inboxes.inbox_room(connection.session.inbox.iter().map(|link| link.group.id)),
             None => self.inboxes.inbox_room(wanting.iter().map(|(group, _)| *group)),
@@ -294,7 +297,8 @@ impl Publisher {
             })));
         }
         let Some(noted) = noted else {
-            // Inboxes first: a subscription that changes to QoS 0 meanwhile either waits for this write or is seen by the next step.
+            // Write to the inboxes first: a concurrent change of a subscription to QoS 0 either waits for this write or
+            // is seen by `route_to_nodes`.
             let written = self.inbox_writer.write_to_inboxes(from, message, id, wanting);
             return self.route_to_nodes(from, message, spread).and(written);
         };
@@ -303,7 +307,7 @@ impl Publisher {
         direct.then(move |direct| this.inbox_writer.accept(noted, (message, id), wanting, direct))
     }
 
-    /// To the sessions that get it directly, here and on the other nodes.
+    /// Delivers the message to the sessions that receive it without an inbox, on this node and on the others.
     fn route_to_nodes<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>, spread: FanOut) -> Published {
         let (client_hash, session) = (from.client_hash(), from.connection().map(|connection| &*connection.session));
         let mut slow = Slow::default();
@@ -314,7 +318,7 @@ impl Publisher {
             return Published::Now(PublishVerdict::Accepted { matched });
         }
         let (is_rejected, eased) = (slow.is_rejected, self.delivery.eased(slow));
-        // The usual case on one node, which should cost nothing more.
+        // Fast path for the usual case on a single node: step 6 has no other node to wait for.
         if unserved.is_empty() && !is_rejected && self.peers.concerns_nobody(&spread) {
             return match eased {
                 None => Published::Now(self.verdict_under_lease(from.incarnation(), matched)),
@@ -325,14 +329,15 @@ impl Publisher {
         let (this, message, incarnation) = (self.clone(), message.clone(), from.incarnation());
         let here = TakenHere { matched, unserved, client_hash, eased, is_rejected };
         let follow = move |charge: PendingAcks| this.acknowledge(charge, here, message, incarnation);
-        // Most of the time there is room, and nothing to wait for.
+        // The peer queues usually have capacity, so poll once before allocating a future.
         match Pin::new(&mut queued).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(charge) => follow(charge),
             Poll::Pending => Published::First(BeforeDelivery(Box::pin(async move { follow(queued.await) }))),
         }
     }
 
-    /// The other nodes have the message in their queues, and shared groups that nobody served yet go on to other nodes.
+    /// Step 6: Acknowledges the message once the other nodes have queued it, if this node still holds its lease. Shared
+    /// subscriptions that no member has served yet are first dispatched to other nodes.
     fn acknowledge(
         self: Arc<Self>,
         charge: PendingAcks,
@@ -341,7 +346,7 @@ impl Publisher {
         incarnation: Incarnation,
     ) -> Published {
         let TakenHere { matched, unserved, client_hash, eased, is_rejected } = here;
-        // Also one that came to want it since it was decided who does.
+        // This includes nodes that subscribed after the fan-out was planned.
         let matched = matched || charge.nodes > 0;
         if charge.nodes == 0 && unserved.is_empty() && eased.is_none() && !is_rejected {
             return Published::Now(self.verdict_under_lease(incarnation, matched));
@@ -351,7 +356,7 @@ impl Publisher {
             let mut taken = if is_rejected || rejected { Err(REJECTED_LATE) } else { Ok(()) };
             let here = unserved.into_iter().map(|group| not_here(group, client_hash));
             for one in here.chain(elsewhere) {
-                // Boxed: few messages need it, and every one would keep room for it.
+                // Boxed, because few messages need this future and it would enlarge the future of every publish.
                 taken = taken.and(Box::pin(self.shared.dispatch_for_publisher(&message, one)).await);
             }
             if let Some(eased) = eased {
@@ -362,14 +367,14 @@ impl Publisher {
         Published::Later(LaterVerdict { matched, all })
     }
 
-    /// What others take, and that nobody else wants a message, counts only while this node holds its lease: without it,
-    /// they may have counted it out.
+    /// Accepts the publish only while this node holds its lease. Without the lease the other nodes may have fenced it,
+    /// so neither their acknowledgements nor the absence of subscribers can be trusted.
     fn verdict_under_lease(&self, incarnation: Incarnation, matched: bool) -> PublishVerdict {
         let holds = self.lease.may_serve(incarnation);
         if holds { PublishVerdict::Accepted { matched } } else { PublishVerdict::Failed }
     }
 
-    /// Nothing is left but to wait for slow consumers of this node.
+    /// Accepts the publish after the backpressure from this node's slow consumers has ended.
     fn accepted_once_eased(self: &Arc<Self>, eased: Eased, matched: bool, incarnation: Incarnation) -> Published {
         let this = self.clone();
         let all = Box::pin(async move {
@@ -379,8 +384,8 @@ impl Publisher {
         Published::Later(LaterVerdict { matched, all })
     }
 
-    /// The verdict of a publish whose connection had ended before it came: its session, if it still lives, answers the
-    /// client on its return. Only QoS 2 cares; a QoS 1 message comes again.
+    /// Records the outcome of a publish that finished after its connection closed, so that the session can respond when
+    /// the client reconnects. Only QoS 2 needs this, because a QoS 1 message is simply resent.
     pub fn settle_late(&self, from: &Connection, receipt: Receipt, verdict: PublishVerdict) {
         if receipt.exactly_once {
             let accepted = matches!(verdict, PublishVerdict::Accepted { .. } | PublishVerdict::NoReceiver);
@@ -388,17 +393,18 @@ impl Publisher {
         }
     }
 
-    /// A publish over quota was given up: MQTT 3 clients that wait are not counted, dropped ones are.
+    /// Counts a message that was dropped for exceeding the quota. Messages of MQTT 3 clients that wait for quota are
+    /// not counted.
     pub fn dropped_over_quota(&self) {
         self.metrics.dropped(DropReason::OverQuota);
     }
 
-    /// The machine of a connection found a limit reached.
+    /// Counts a per-client limit that a connection's state machine found exceeded.
     pub fn limit_reached(&self, limit: ClientLimit) {
         self.metrics.limited(limit.name());
     }
 
-    /// A delivery did not fit what its client can take.
+    /// Counts a message that was dropped because it exceeds the subscriber's maximum packet size.
     pub fn dropped_too_large(&self) {
         self.metrics.dropped(DropReason::TooLarge);
     }

@@ -1,4 +1,4 @@
-//! Whose message it is, as far as that matters once it is admitted.
+//! The information about a publisher that the publish path needs after authorization.
 
 use crate::connection::Connection;
 use rollcall_routing::hash_of_client;
@@ -6,33 +6,34 @@ use rollcall_session::Receipt;
 use rollcall_types::{ClientId, Epoch, Incarnation};
 use std::{num::NonZeroU16, sync::Arc};
 
-/// A publisher.
+/// The publisher of a message, with or without an MQTT connection.
 pub(crate) trait Origin: Clone + Send + Sync + 'static {
-    /// Its connection, whose session may not want its own messages.
+    /// Returns the publisher's connection, which is needed for the No Local option.
     fn connection(&self) -> Option<&Arc<Connection>>;
 
-    /// What the message is handed on under: what the other nodes say counts only while its lease is valid.
+    /// Returns the incarnation under which the message is dispatched. Acknowledgements from other nodes count only
+    /// while its lease is valid.
     fn incarnation(&self) -> Incarnation;
 
     fn client_id(&self) -> &ClientId;
 
-    /// Hash of its client id, for shared subscriptions that go by it.
+    /// Returns the hash of the client id, for shared subscriptions that choose a member by publisher.
     fn client_hash(&self) -> u64 {
         hash_of_client(self.client_id().as_str())
     }
 
-    /// The identifier of a QoS 2 message, where the publisher's inbox has to note it.
+    /// Returns the packet identifier of a QoS 2 message if the publisher's inbox must record it.
     fn to_note(&self) -> Option<NonZeroU16> {
         None
     }
 
-    /// Its connection, as inbox groups name it.
+    /// Returns the client id and epoch by which inbox groups identify the publisher's connection.
     fn publisher(&self) -> Option<(ClientId, Epoch)> {
         self.connection().map(|connection| (connection.client_id.clone(), connection.epoch))
     }
 }
 
-/// A client, with the packet that it sent.
+/// An MQTT publisher: its connection and the receipt of its PUBLISH packet.
 #[derive(Clone)]
 pub(crate) struct Client(pub(crate) Arc<Connection>, pub(crate) Option<Receipt>);
 

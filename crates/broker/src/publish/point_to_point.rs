@@ -1,5 +1,6 @@
-//! `{first}/p2p/{client id}`: a message that one client gets wherever it is, with no subscription. Its owner is looked up in
-//! the presence store, and the message goes straight to that node. Whoever is subscribed to the topic gets it as any other.
+//! Delivers a message on `{first}/p2p/{client id}` to that client, without a subscription. The sender looks up the
+//! client's node in the presence store and sends the message directly there. Subscribers of the topic receive it as
+//! usual.
 
 use crate::{
     client_session::backpressure::Slow,
@@ -13,9 +14,10 @@ use rollcall_session::{Delivery, PublishVerdict};
 use rollcall_types::{ClientId, Epoch, Message};
 use std::sync::Arc;
 
-/// The level that marks such a topic.
+/// The topic level that marks a point-to-point message.
 const MARK: &str = "p2p";
-/// So many messages of other nodes a connection knows again, should they be sent once more because the answer was lost.
+/// Number of recent message numbers that a connection remembers, to detect a resend by another node after a lost
+/// response.
 const NUMBERS_KEPT: usize = 64;
 
 /// Sends a message to one client, on any node.
@@ -40,8 +42,8 @@ impl PointToPoint {
         })
     }
 
-    /// Sends the message to the client's connection. A client that is not online, or goes at this moment, gets nothing.
-    /// One on this node that is pressed is noted.
+    /// Sends the message to the client's connection. A client that is offline or disconnecting receives nothing. A
+    /// congested client on this node is recorded in `slow`.
     pub(super) async fn send_to_client(&self, client: &str, message: &Arc<Message>, slow: &mut Slow) -> PublishVerdict {
         let Ok(client_id) = ClientId::new(client) else { return self.no_receiver() };
         let Ok(status) = self.store.status(client_id.clone()).await else { return self.unreachable() };
@@ -59,12 +61,12 @@ impl PointToPoint {
             Ok(true) => PublishVerdict::Accepted { matched: true },
             Ok(false) => self.no_receiver(),
             Err(error) => {
-                tracing::debug!(node = %node.0, %error, "a message for one client did not reach its node");
+                tracing::debug!(node = %node.0, %error, "a point-to-point message did not reach the client's node");
                 if !matches!(error, CallError::Unknown(_)) {
                     return self.unreachable();
                 }
                 match self.store.status(client_id).await {
-                    // The connection that it was for went at this moment.
+                    // The target connection ended in the meantime.
                     Ok(now) if (now.online, now.epoch) != (true, Some(epoch)) => self.no_receiver(),
                     Ok(_) | Err(_) => self.in_doubt(),
                 }
@@ -72,8 +74,8 @@ impl PointToPoint {
         }
     }
 
-    /// Gives the message to the connection of that epoch, if it is here. True when it took it, which it does once for each
-    /// number.
+    /// Queues the message for the local connection with this epoch, and returns true on success. A message whose
+    /// `number` was already seen is not queued again.
     pub async fn deliver_to_client(
         &self,
         client_id: &ClientId,
@@ -88,7 +90,7 @@ impl PointToPoint {
     fn queue_once(&self, connection: &Connection, message: &Arc<Message>, number: Option<u64>) -> bool {
         let take = || self.queue_to(connection, message, &mut Slow::default());
         let Some(number) = number else { return take() };
-        // Locked until it is done: the same may come again meanwhile.
+        // The lock is held until the message is queued, because a duplicate may arrive concurrently.
         let mut taken = connection.taken_by_number.lock();
         let taken = taken.get_or_insert_default();
         if taken.contains(&number) {
@@ -121,22 +123,21 @@ impl PointToPoint {
         PublishVerdict::Unavailable { may_have_happened: false }
     }
 
-    /// The client may have it.
+    /// Returns the outcome for a message that the client may or may not have received.
     fn in_doubt(&self) -> PublishVerdict {
         self.metrics.dropped(DropReason::NoReceiver);
         PublishVerdict::Failed
     }
 }
 
-/// The client that a topic names, if it is one for a single client. The client id is everything behind the mark, slashes
-/// included.
+/// Returns the client id in a point-to-point topic: everything after the `p2p` level, including slashes.
 pub(crate) fn target(topic: &str) -> Option<&str> {
     let (first, rest) = topic.split_once('/')?;
     let (mark, client) = rest.split_once('/')?;
     (mark == MARK && !first.is_empty() && !first.starts_with('$') && !client.is_empty()).then_some(client)
 }
 
-/// Waits for the commit of a message that went to the connection's inbox.
+/// Waits for the commit if the message went to the connection's inbox. Returns false if the commit failed.
 async fn is_kept(connection: &Connection, message: &Message) -> bool {
     match connection.session.reads_from_inbox(message.qos).then(|| connection.committed()).flatten() {
         Some(committed) => committed.await,

@@ -1,22 +1,24 @@
-//! The wait of MQTT 3 clients that are over a rate. They cannot be notified, and are not read from until there is room.
+//! Throttles MQTT 3 clients that exceed a rate limit. MQTT 3 cannot report the error, so the node stops reading from
+//! the client until quota is available.
 //!
-//! All that wait for the same rate stand in one line, and only the first of them asks the limiter: it gets what comes next,
-//! however many wait, and nobody asks in vain. What is not taken meanwhile is not lost, since a limiter saves up a little.
+//! All clients that wait for the same rate share one queue, and only the first polls the limiter, so the polling cost
+//! does not grow with the queue. Quota that accrues between polls is not lost, because the limiter allows a small
+//! burst.
 
 use crate::{connection::Connection, publish::Publisher};
 use rollcall_contracts::QueryRefusal;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Mutex, time::sleep};
 
-/// How long to wait where the node holds no grant at all.
+/// Retry delay when this node holds no quota grant.
 pub(crate) const NO_GRANT_RETRY_MS: u64 = 1_000;
 
-/// So often others may be quicker than the first in line, before its message goes all the same and is owed.
+/// Number of times that the first waiter may lose the quota to other clients. After that it proceeds and incurs a debt.
 const OVERTAKEN_MAX: u32 = 8;
 
 impl Publisher {
-    /// Waits until there is room for a message that [`Publisher::publish`] refused with this wait, and takes it: the message
-    /// may then be handed on with [`Publisher::publish_again`]. Whoever gives up waiting loses nothing.
+    /// Waits for quota and charges it, for a message that [`Publisher::publish`] refused with `retry_after_ms`. The
+    /// caller then passes the message to [`Publisher::publish_again`]. The future may be dropped at any time.
     pub async fn room_to_publish(self: Arc<Self>, from: Arc<Connection>, retry_after_ms: u64) {
         let mut first_wait_ms = Some(retry_after_ms);
         loop {
@@ -34,8 +36,8 @@ impl Publisher {
     }
 }
 
-/// Waits for the head of the line, then until `charge` succeeds. If the line is empty, the caller's fresh retry delay is waited
-/// out first.
+/// Waits to be first in the queue, then retries until `charge` succeeds. If the queue is empty, it sleeps for
+/// `first_wait_ms` before the first attempt.
 pub(crate) async fn in_line(
     line: &Mutex<()>,
     first_wait_ms: Option<u64>,
@@ -66,7 +68,7 @@ pub(crate) async fn in_line(
     }
 }
 
-/// How long a refusal asks to wait.
+/// Returns the retry delay for a quota refusal.
 pub(crate) fn wait_ms(refusal: QueryRefusal) -> u64 {
     match refusal {
         QueryRefusal::OverQuota { retry_after_ms } => retry_after_ms.max(1),

@@ -1,4 +1,4 @@
-//! Retained messages of QoS 1 and 2 for a session with an inbox are copied into its group's log.
+//! Copies retained QoS 1 and 2 messages into the inbox of a persistent session, through its group's log.
 
 use crate::{client_session::Over, retained::delivery::RetainedRequest};
 use rollcall_inbox::{Operation, Outcome};
@@ -6,13 +6,14 @@ use rollcall_types::Message;
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
-/// Messages of one operation.
+/// Maximum number of messages in one `CopyRetained` operation.
 const COPIED_AT_ONCE: usize = 256;
-/// Longest wait for its commit. After that the subscription gets no more, so that others have its slot.
+/// Timeout for the commit of one batch. After it the request is abandoned, which frees its read slot.
 const COPIED_WITHIN: Duration = Duration::from_secs(30);
 
 impl RetainedRequest {
-    /// Each message comes with how long ago it was kept, if that was just now. Returns how many of them are dealt with.
+    /// Copies one batch and returns the number of messages that were copied or skipped. A message that was stored very
+    /// recently comes with its age.
     pub(super) async fn copy_to_inbox(&mut self, read: &[(Arc<Message>, Option<Duration>)]) -> Result<usize, Over> {
         let session = self.connection.session.clone();
         let link = session.inbox.as_ref().ok_or(Over)?;

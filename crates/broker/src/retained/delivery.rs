@@ -1,8 +1,8 @@
-//! New subscriptions get what is retained: page by page, one page at a time for each client, some clients at once.
+//! Sends retained messages to new subscriptions, one page at a time per client and several clients concurrently.
 //!
-//! A client that has no room for more, and a partition that does not answer, keep nobody else waiting: the slot goes to the
-//! next client meanwhile. What is read later is read afresh, so that a client never gets an older message of a topic behind
-//! a newer one. Live messages do not wait longer than [`HELD_BACK_MAX`] for any of this.
+//! If a client's queue is full or a partition does not respond, the read slot goes to the next client. A retry reads
+//! the store again, so a client never receives an older message of a topic after a newer one. Live messages wait at
+//! most [`HELD_BACK_MAX`].
 
 use crate::{
     client_session::{Over, retained_first::OfferedRetained},
@@ -26,68 +26,63 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-/// Pages read at once.
+/// Maximum number of pages that are read concurrently.
 const AT_ONCE_MAX: usize = 64;
-/// Subscriptions of one connection that wait for the one that is served; beyond it they are counted and get none.
+/// Maximum number of waiting requests per connection. Further requests are dropped and counted.
 const OF_CONNECTION_MAX: usize = 16_384;
-/// Longest time that live messages of a session are held back, from its SUBSCRIBE on.
+/// Maximum time that a session's live messages are held back, measured from its SUBSCRIBE.
 const HELD_BACK_MAX: Duration = Duration::from_millis(1000);
-/// Sessions whose live messages are held back; beyond it those that have waited longest wait no more.
+/// Maximum number of sessions whose live messages are held back. Above it, the longest-waiting session is released.
 const HELD_BACK_SESSIONS_MAX: usize = 262_144;
-/// Longest wait for one page.
 const READ_WITHIN: Duration = Duration::from_secs(1);
-/// A subscription that gets nothing for so long gets no more of what is retained.
+/// A request that makes no progress for this long is abandoned.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(30);
-/// A message that was kept longer ago does not come live any more.
+/// A retained message older than this is no longer expected to arrive as a live message too.
 const LIVE_WITHIN: Duration = Duration::from_millis(100);
-/// A message that was kept so long before the subscription, or later, may come live: it is on its way from the commit to who
-/// subscribes.
+/// Allowance for the time between the commit of a retained message and its routing. A message that was stored up to
+/// this long before a subscription may still reach that subscription live.
 const ON_ITS_WAY: Duration = Duration::from_millis(20);
-/// Pause before the store is asked again, or a full queue is tried again; it grows as long as there is no progress.
+/// Initial delay before a retry after a failed read or a full queue. It doubles until the request makes progress.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The longest.
 const PAUSE_MAX: Duration = Duration::from_millis(640);
 
-/// What is asked of who serves.
 pub(crate) enum Asked {
-    /// A subscription is to get what is retained.
+    /// Sends the matching retained messages to a new subscription.
     RetainedRequest(Box<RetainedRequest>),
-    /// Live messages of the session wait from now on.
+    /// Starts the timeout for a session whose live messages are now held back.
     HeldBack(Arc<Connection>),
 }
 
-/// A subscription that is to get what is retained.
+/// A subscription that is waiting for its retained messages.
 pub(crate) struct RetainedRequest {
     pub(super) connection: Arc<Connection>,
     pub(super) filter: String,
     qos: QoS,
     subscription_id: Option<NonZeroU32>,
-    /// Where the next page begins.
+    /// The position at which the next page starts.
     pub(super) next: RetainedPlace,
-    /// When it was made.
     asked: Instant,
-    /// Since when it waits for a message that may come live.
+    /// The time at which the request started to wait for a message that may also arrive live.
     expects_live: Option<Instant>,
-    /// When the client last got something, or could have; at first the SUBACK.
+    /// The last time at which the client was sent a message or an empty page was read. Initially the time of the
+    /// SUBACK.
     progress: Instant,
     pause: Duration,
     _permit: OwnedSemaphorePermit,
 }
 
-/// What follows a page, or the attempt to read one.
+/// The scheduler's next action after an attempt to read and queue one page.
 enum After {
-    /// The next page.
     Again(Box<RetainedRequest>),
-    /// A pause first.
     Rest(Box<RetainedRequest>),
-    /// There is no more, or nobody who wants it.
+    /// All messages were sent, or the request was cancelled or abandoned.
     Over(Box<RetainedRequest>),
 }
 
-/// Who is served, and who waits.
+/// The active and the waiting requests for retained messages.
 #[derive(Default)]
 struct Scheduler {
-    /// The other subscriptions of each connection that one is served for, by its number.
+    /// The requests that wait behind each connection's active request, by connection number.
     behind: HashMap<u64, VecDeque<Box<RetainedRequest>>>,
     ready: VecDeque<Box<RetainedRequest>>,
     held_back: VecDeque<(Instant, Arc<Connection>)>,
@@ -96,7 +91,7 @@ struct Scheduler {
 }
 
 impl Retained {
-    /// Serves subscriptions with what is retained, for as long as it is polled. One caller at a time.
+    /// Sends retained messages to new subscriptions for as long as it is polled. Only the first call has any effect.
     pub async fn answer_retained(self: Arc<Self>) {
         let Some(mut waiting) = self.waiting.lock().take() else { return };
         let mut scheduler = Scheduler::default();
@@ -148,7 +143,7 @@ impl Retained {
         }
     }
 
-    /// A subscription is served: live messages wait for it no more, and the next one of the same connection follows.
+    /// Releases the finished request's hold on live messages, and starts the connection's next request.
     fn next_of_connection(&self, scheduler: &mut Scheduler, served: &RetainedRequest) {
         if let Some(link) = served.connection.session.inbox.as_ref().filter(|_| served.qos > QoS::AtMostOnce) {
             link.end_copies(&served.filter);
@@ -157,7 +152,8 @@ impl Retained {
         let number = served.connection.number;
         match scheduler.behind.get_mut(&number).and_then(VecDeque::pop_front) {
             Some(mut next) => {
-                // It has waited for this one: a client that is slow and takes what it gets is not given up.
+                // Time spent behind the previous request is not a stall, so a slow client that keeps reading is not
+                // abandoned.
                 next.progress = next.progress.max(served.progress);
                 scheduler.ready.push_back(next);
             }
@@ -167,7 +163,7 @@ impl Retained {
         }
     }
 
-    /// Live messages of the session that has waited longest wait no more.
+    /// Takes the longest-waiting session, and releases its live messages if they were held for at least `longest`.
     fn release_first(&self, scheduler: &mut Scheduler, longest: Duration) {
         let Some((_, connection)) = scheduler.held_back.pop_front() else { return };
         let dropped = connection.session.let_go_after(longest, self.config.queue_limits(), self.lease.now());
@@ -188,12 +184,12 @@ impl Retained {
         let after = match timeout(READ_WITHIN, store.matching(&request.filter, request.next.clone())).await {
             Ok(Ok(page)) => self.queue_page(page, request).await,
             Ok(Err(error)) => {
-                tracing::debug!(%error, "retained messages cannot be read now");
+                tracing::debug!(%error, "cannot read retained messages; will retry");
                 self.rest_or_give_up(request)
             }
             Err(_elapsed) => self.rest_or_give_up(request),
         };
-        // One that may come live is known by its topic until the page is read again.
+        // While a live message is expected, keep tracking superseded topics until the page is read again.
         if !matches!(&after, After::Rest(request) if request.expects_live.is_some()) {
             session.end_reading();
         }
@@ -245,7 +241,8 @@ impl Retained {
         }
     }
 
-    /// False when there is no room for the message now, or it may come live.
+    /// Queues or skips one retained message. Returns false if the caller must retry, because the queue is full or the
+    /// message may still arrive live.
     fn queue_retained(
         &self,
         request: &mut RetainedRequest,
@@ -284,7 +281,7 @@ impl Retained {
         })
     }
 
-    /// The connection has lost its session, or the subscription was removed (MQTT-3.10.4-2).
+    /// Returns true if the connection has lost its session or the subscription was removed (MQTT-3.10.4-2).
     pub(crate) fn is_cancelled(&self, RetainedRequest { connection, filter, .. }: &RetainedRequest) -> bool {
         !connection.session.is_held_by(connection.number) || !self.subscriptions.contains(&connection.session, filter)
     }
@@ -303,7 +300,7 @@ impl Retained {
         After::Rest(request)
     }
 
-    /// Returns when it is worth another try.
+    /// Waits with exponential backoff until the queue has capacity, or the request is cancelled or has stalled.
     async fn rest(self: Arc<Self>, mut request: Box<RetainedRequest>) -> Box<RetainedRequest> {
         loop {
             sleep(request.pause).await;
@@ -342,11 +339,11 @@ impl RetainedRequest {
         (self.progress, self.pause, self.expects_live) = (Instant::now(), PAUSE, None);
     }
 
-    /// Whether a message that was kept so long ago is to be looked at again later, since it may come live. Whoever publishes
-    /// is answered, and the message handed on, a little after it is kept.
+    /// Returns true if a message of this age may still arrive live, so that it must be checked again later. A publish
+    /// is routed and acknowledged shortly after the message is stored.
     pub(super) fn expects_live(&mut self, kept_ago: Duration) -> bool {
         let may_come = kept_ago < LIVE_WITHIN && kept_ago <= self.asked.elapsed() + ON_ITS_WAY;
-        // No longer either for a topic that is written all the time.
+        // The wait is bounded even for a topic that is published to continuously.
         let expects = may_come && self.expects_live.get_or_insert_with(Instant::now).elapsed() < LIVE_WITHIN;
         if expects {
             self.pause = PAUSE;

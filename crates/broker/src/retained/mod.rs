@@ -1,7 +1,7 @@
-//! Retained messages: kept in the cluster's store when a client publishes with RETAIN, and sent to whoever subscribes.
+//! Stores retained messages in the cluster and sends them to new subscriptions.
 //!
-//! A new subscription leaves a request in a bounded queue, and live messages wait behind what it is to get, for a moment
-//! (`held_back.rs`). Who serves it is `delivery.rs`.
+//! A new subscription puts a request into a bounded queue, which `retained/delivery.rs` serves. The session's live
+//! messages are held back briefly, so that the retained ones arrive first (`client_session/held_back.rs`).
 
 pub(crate) mod copies;
 pub(crate) mod delivery;
@@ -23,7 +23,7 @@ use rollcall_types::{Message, QoS};
 use std::{num::NonZeroU32, sync::Arc};
 use tokio::sync::{Semaphore, mpsc};
 
-/// Most subscriptions that wait for their retained messages; beyond it they are counted and get none.
+/// Maximum number of subscriptions that wait for retained messages. Further requests are dropped and counted.
 const REQUESTS_MAX: usize = 262_144;
 
 /// Stores retained messages and sends them to new subscriptions.
@@ -63,7 +63,7 @@ impl Retained {
         })
     }
 
-    /// Keeps the message, or says why the publish must be refused.
+    /// Stores a retained message and waits for the commit. The error is the outcome to report to the publisher.
     pub(crate) async fn retain(&self, message: &Arc<Message>) -> Result<(), PublishVerdict> {
         let Some(store) = self.store.as_ref() else { return Ok(()) };
         store.keep(message.clone()).await.map_err(|error| {
@@ -73,7 +73,7 @@ impl Retained {
         })
     }
 
-    /// Keeps the message of a publish that nobody acknowledges.
+    /// Stores a retained message without waiting for the commit, for a publish that is not acknowledged.
     pub(crate) fn retain_soon(&self, message: &Arc<Message>) {
         if let Some(store) = self.store.as_ref()
             && let Err(error) = store.keep_soon(message.clone())
@@ -82,7 +82,7 @@ impl Retained {
         }
     }
 
-    /// These subscriptions are to get what is retained.
+    /// Schedules the delivery of the retained and `$SYS` messages that match these new subscriptions.
     pub fn send_retained(
         &self,
         connection: &Arc<Connection>,
@@ -116,16 +116,16 @@ impl Retained {
         }
     }
 
-    /// From here to [`Retained::let_go`] live messages of the connection's session wait: a subscription is being made, and
-    /// what is retained comes first. They do not wait longer than a moment, whatever becomes of the subscription.
+    /// Holds back the session's live messages until [`Retained::let_go`], so that a new subscription receives its
+    /// retained messages first. A short timeout releases them in any case.
     pub fn hold_back(&self, connection: &Arc<Connection>) {
         if connection.session.hold_back() && self.asked.try_send(Asked::HeldBack(connection.clone())).is_err() {
-            // Nobody would end it in time.
+            // The scheduler did not get the command, so no timeout would release the messages.
             self.let_go(connection);
         }
     }
 
-    /// See [`Retained::hold_back`].
+    /// Ends one hold that was started by [`Retained::hold_back`].
     pub fn let_go(&self, connection: &Connection) {
         for _ in 0..connection.session.let_go(self.config.queue_limits(), self.lease.now()) {
             self.metrics.dropped(DropReason::QueueFull);

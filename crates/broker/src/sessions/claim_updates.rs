@@ -1,8 +1,7 @@
-//! Claims read from the partitions' feeds, of any node: a session that is here belongs to the last claim of its
-//! client, also where that claim served nobody, since its CONNECT was given up, or refused, or its node died. So whoever
-//! looks for the session by the last claim on record finds it.
+//! Applies the claims in the partition feeds, from any node, to the local sessions.
 //!
-//! What does not belong here: who reads the feeds, and how a claim of this node ends.
+//! A session belongs to its client's latest claim, even if that claim never served a connection because its CONNECT was
+//! abandoned or rejected, or its node died. A lookup by the last recorded claim therefore finds the session.
 
 use crate::{resources::Resources, sessions::Sessions};
 use parking_lot::Mutex;
@@ -16,12 +15,11 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-/// Longest wait for the feed to deliver a claim that is committed. Less than a node that asks waits for the answer.
+/// Maximum wait for the feed to deliver a committed claim. It is shorter than the requesting node's timeout.
 const CLAIM_SEEN_WITHIN: Duration = Duration::from_millis(1000);
-/// Pause before it is looked again.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// A session is on its way here, as long as this lives.
+/// Marks a session as being fetched from another node until this guard is dropped.
 pub(crate) struct Arriving {
     tracker: Arc<ClaimTracker>,
     client_id: ClientId,
@@ -31,7 +29,7 @@ pub(crate) struct Arriving {
 pub struct ClaimTracker {
     lease: Arc<dyn LeaseGate>,
     sessions: Arc<Sessions>,
-    /// The latest claim of each partition since this node began to follow its feed.
+    /// The epoch of the latest claim seen in each partition's feed.
     last: Mutex<BTreeMap<PartitionId, Epoch>>,
     /// Claims whose sessions are being fetched; one per client at most.
     arriving: Mutex<HashMap<ClientId, Epoch>>,
@@ -47,7 +45,7 @@ impl ClaimTracker {
         })
     }
 
-    /// All there is to know of this claim is known here.
+    /// Returns true if the feed has delivered this claim and no session fetch for it is in progress.
     fn is_settled(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
         self.last.lock().get(&partition).is_none_or(|last| *last >= epoch)
             && self.arriving.lock().get(client_id) != Some(&epoch)
@@ -70,8 +68,8 @@ impl ClaimTracker {
         *last = entry.epoch.max(*last);
     }
 
-    /// Waits, not for long, until this node knows what became of a claim: the feed has delivered it, and no session comes here
-    /// for it any more. False when that takes too long.
+    /// Waits until the feed has delivered the claim and no session fetch for it is in progress. Returns false on
+    /// timeout.
     pub(crate) async fn knows_claim(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
         let until = Instant::now() + CLAIM_SEEN_WITHIN;
         while !self.is_settled(partition, client_id, epoch) {
@@ -83,7 +81,7 @@ impl ClaimTracker {
         true
     }
 
-    /// The client's session is brought here for this claim from now on.
+    /// Records that this node has started to fetch the client's session for this claim.
     pub(crate) fn arriving(self: &Arc<Self>, client_id: &ClientId, epoch: Epoch) -> Arriving {
         self.arriving.lock().insert(client_id.clone(), epoch);
         Arriving { tracker: self.clone(), client_id: client_id.clone() }

@@ -1,4 +1,4 @@
-//! Sessions without a connection, in this node's memory: gone with the node.
+//! An in-memory store for offline sessions. They are lost when the node stops.
 
 use crate::sessions::store::{DetachedSession, NotKept, SessionStore, SessionsUnavailable};
 use async_trait::async_trait;
@@ -6,17 +6,17 @@ use parking_lot::Mutex;
 use rollcall_types::{BootTime, ClientId};
 use std::collections::{BTreeMap, HashMap};
 
-/// Sessions that are kept at most; beyond it a session ends with its connection.
+/// Maximum stored sessions. Above it, a session ends with its connection.
 const KEPT_MAX: usize = 1_000_000;
 
-/// See the module.
+/// A [`SessionStore`] in this node's memory.
 #[derive(Debug, Default)]
 pub struct MemorySessions(Mutex<Kept>);
 
 #[derive(Debug, Default)]
 struct Kept {
     by_client: HashMap<ClientId, (BootTime, DetachedSession)>,
-    /// By the end of their time, and the number of the session.
+    /// Keyed by expiry time and session number.
     by_end: BTreeMap<(BootTime, u64), ClientId>,
 }
 
@@ -25,7 +25,7 @@ impl Kept {
         let (until, session) = self.by_client.remove(client_id)?;
         self.by_end.remove(&(until, session.number()));
         if self.by_client.is_empty() {
-            // Many may have been away at once.
+            // Free the memory, because many clients may have been offline at the same time.
             self.by_client.shrink_to_fit();
         }
         Some(session)

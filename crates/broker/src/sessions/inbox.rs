@@ -18,8 +18,9 @@ impl Sessions {
         }
     }
 
-    /// The session is over on this node, and with `ends` in its group, too. What it returns resolves when the group has heard
-    /// of it; nobody has to wait for that. `None` without an inbox, or the second time.
+    /// Ends the session on this node and detaches it from its inbox; if `ends` is set, also deletes the inbox. The
+    /// returned future resolves when the detach proposal completes, and may be dropped. Returns `None` if the session
+    /// has no inbox or has already ended.
     pub(crate) fn leave_inbox(&self, session: &Arc<ClientSession>, ends: bool) -> Option<BoxFuture<'static, ()>> {
         let (link, detach) = (session.inbox.as_ref()?, session.close_inbox(ends)?);
         self.inboxes.groups.get(&link.group.id)?.sessions.lock().remove(&link.attachment);
@@ -27,12 +28,13 @@ impl Sessions {
         let accepting = link.accepting.lock().clone().filter(|accepting| !accepting.is_cancelled());
         let detached = match accepting {
             None => link.propose(detach).map(drop).boxed(),
-            // A QoS 2 message that some subscribers have must be noted before the client can send it again.
+            // A QoS 2 message that some subscribers already have must be recorded before the client can resend it.
             Some(accepting) => {
                 let (detaching, session, proposed) =
                     (self.detaching.clone(), session.clone(), CancellationToken::new());
                 detaching.lock().insert(session.client_id.clone(), proposed.clone());
-                // Also where the task ends with the listener's thread: the next CONNECT must not wait for ever.
+                // The guard also fires if the task is dropped with the listener's thread, so the next CONNECT never
+                // hangs.
                 let proposed = proposed.drop_guard();
                 let later = self.session_tasks.spawn(async move {
                     accepting.cancelled().await;
@@ -52,9 +54,10 @@ impl Sessions {
         Some(detached)
     }
 
-    /// A later connection has the inbox, or it is deleted.
+    /// Closes the session and its connection after a newer connection has attached to the inbox, or the inbox was
+    /// deleted.
     pub(crate) fn inbox_lost(&self, session: &Arc<ClientSession>) {
-        // First: a CONNECT that is not entered yet then finds the session over.
+        // End the session first, so that a CONNECT that has not registered its connection yet sees that it has ended.
         drop(self.leave_inbox(session, false));
         let connection = self.registry.connection_of(&session.client_id);
         if let Some(connection) = connection.filter(|connection| connection.session.number == session.number) {

@@ -1,5 +1,5 @@
-//! The life of sessions on this node: found or made at a CONNECT, kept for a while without a connection, ended. Where they
-//! are kept meanwhile is `store.rs`.
+//! The life cycle of this node's sessions: created or resumed on CONNECT, stored while offline, and ended. `store.rs`
+//! defines the store for offline sessions.
 
 pub(crate) mod claim_updates;
 pub(crate) mod in_memory;
@@ -25,12 +25,12 @@ use rollcall_types::{BootTime, ClientId, Incarnation};
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Sessions that one sweep ends at most; the next one goes on.
+/// Maximum sessions that one sweep ends. The next sweep continues with the rest.
 const SWEEP_MAX: usize = 10_000;
-/// Sessions that are ended before others get their turn.
+/// Number of sessions ended before yielding to other tasks.
 const ENDED_AT_ONCE: usize = 256;
 
-/// What a CONNECT asks of the sessions.
+/// The session parameters of a CONNECT.
 #[derive(Clone)]
 pub(crate) struct SessionRequest {
     pub(crate) client_id: ClientId,
@@ -83,7 +83,7 @@ impl Sessions {
         self.registry.session(client_id).or_else(|| self.detached.at_hand(client_id).map(|kept| kept.0))
     }
 
-    /// The session of a client on this node, with a connection or without.
+    /// Returns the client's session on this node, whether connected or offline.
     pub(crate) async fn held_or_kept(
         &self,
         client_id: &ClientId,
@@ -94,8 +94,8 @@ impl Sessions {
         }
     }
 
-    /// The session for a connection whose claim is granted: the one to resume, or a new one in place of any other. True
-    /// when it was there.
+    /// Attaches a connection with a granted claim to the session `resume`, or else to a new session that replaces any
+    /// existing one. The flag is true if the session was resumed.
     pub(crate) fn session_for(
         &self,
         request: SessionRequest,
@@ -122,7 +122,7 @@ impl Sessions {
         (session, false)
     }
 
-    /// A connection takes a session, unless its time is over.
+    /// Attaches a connection to an existing session. Returns false if the session has ended or expired.
     fn resume(&self, session: &Arc<ClientSession>, terms: LinkTerms, connection: u64, served: Served) -> bool {
         let place = session.place.lock();
         if !session.attach(connection, served, terms, self.lease.now()) {
@@ -138,7 +138,7 @@ impl Sessions {
         true
     }
 
-    /// A connection is over: its session ends with it, or waits for the client's return.
+    /// Detaches a closed connection from its session, which then ends or stays offline.
     pub(crate) fn leave_session(&self, connection: &Connection) {
         let session = &connection.session;
         if session.has_inbox() {
@@ -156,15 +156,15 @@ impl Sessions {
                 drop(place);
                 self.subscriptions.came_or_went(session);
                 if !is_kept {
-                    tracing::warn!("a session without a connection is not kept");
+                    tracing::warn!("cannot store an offline session; the session was ended");
                     self.end_session(session);
                 }
             }
         }
     }
 
-    /// Nobody holds the session any more. False when it is not kept. To be called with its place locked, since a
-    /// connection may take it at any time.
+    /// Moves a session from the registry to the offline store. Returns false if the store rejects it. The caller must
+    /// hold [`ClientSession::place`], because a connection may resume the session at any time.
     pub(crate) fn put_away(&self, session: &Arc<ClientSession>, until: BootTime) -> bool {
         let Ok(earlier) = self.detached.keep(&DetachedSession(session.clone()), until) else { return false };
         self.registry.remove_session(session);
@@ -174,7 +174,7 @@ impl Sessions {
         true
     }
 
-    /// Ends a session: nothing reaches it any more, and what it owed to shared subscriptions goes to other members.
+    /// Ends a session, removes its subscriptions and passes its pending shared subscription messages to other members.
     pub(crate) fn end_session(&self, session: &Arc<ClientSession>) {
         if session.has_inbox() {
             return drop(self.leave_inbox(session, true));
@@ -186,7 +186,8 @@ impl Sessions {
         self.shared.deliver_again(orphans);
     }
 
-    /// The session is over, or has moved. How many subscriptions it had.
+    /// Removes an ended or moved session from the store, the subscription table and the registry. Returns the number of
+    /// its subscriptions.
     pub(crate) fn forget_session(&self, session: &Arc<ClientSession>) -> usize {
         self.detached.remove(&DetachedSession(session.clone()));
         let subscriptions = self.subscriptions.remove_all(session);
@@ -194,12 +195,11 @@ impl Sessions {
         subscriptions
     }
 
-    /// Ends sessions whose time without a connection is over. To be called every second or so; one call does a bounded
-    /// amount of work.
+    /// Ends expired offline sessions, at most [`SWEEP_MAX`] per call. Call it about once per second.
     pub fn sweep_sessions(&self) {
         let now = self.lease.now();
         for DetachedSession(session) in self.detached.take_due(now, SWEEP_MAX) {
-            // One that was resumed just now is left alone.
+            // Skip a session that was resumed in the meantime.
             if let Some(orphans) = session.end_if_due(now) {
                 let subscriptions = self.subscriptions.remove_all(&session);
                 self.session_events.subscriptions_ended(&session, subscriptions);
@@ -209,8 +209,8 @@ impl Sessions {
         self.limits.count_subscriptions();
     }
 
-    /// A serving term begins. Sessions that have waited here since an earlier one are over: while this node was counted out,
-    /// messages were acknowledged that they did not get.
+    /// Ends the offline sessions from earlier incarnations when a serving term begins. While this node had no lease,
+    /// other nodes acknowledged messages that those sessions never received.
     pub async fn end_earlier_sessions(&self, serving: Incarnation) {
         let away = self.subscriptions.sessions_away();
         for (place, session) in away.iter().filter(|session| session.incarnation() < serving).enumerate() {
@@ -221,13 +221,14 @@ impl Sessions {
         }
     }
 
-    /// Sessions without a connection: in memory here, and in the inbox groups that this node leads.
+    /// Counts the offline sessions in this node's memory and in the inbox groups that this node leads.
     #[must_use]
     pub fn sessions_kept(&self) -> usize {
         self.detached.count() + self.inboxes.sessions_away()
     }
 
-    /// Removes one subscription and reports it; false if there was none.
+    /// Removes a subscription from the table and the inbox, and queues its event. Returns false if the table did not
+    /// contain it.
     pub(crate) fn take_subscription(&self, connection: &Connection, filter: &str, user: &[(String, String)]) -> bool {
         let removed = self.remove_from_table(connection, filter, user);
         if let Some(link) = &connection.session.inbox {
@@ -247,7 +248,7 @@ impl Sessions {
         Some(granted)
     }
 
-    /// Client ids whose claim is held by a connection of this node.
+    /// Counts the client ids whose claim is held by a connection on this node.
     #[must_use]
     pub fn sessions_online(&self) -> usize {
         self.registry.online()

@@ -1,9 +1,8 @@
-//! Where sessions without a connection are kept: looked up at a CONNECT and when another node asks, taken out when a
-//! connection holds them again, when they move or their time is over.
+//! The interface of the store for offline sessions. A session is looked up on CONNECT or on a request from another
+//! node, and removed when it is resumed, moves or expires.
 //!
-//! The broker knows of such a session through this trait alone. It stands here and not among the contracts since what is
-//! kept is a session of the broker as it lives: it goes on taking messages while it is away, and a store that writes them
-//! down does so behind the same five calls. A session that a connection holds is none of its business (`connection/registry.rs`).
+//! The trait is defined here and not in `contracts` because it stores live broker sessions, which keep queueing
+//! messages while offline. Connected sessions are in `connection/registry.rs`.
 
 use crate::client_session::ClientSession;
 use async_trait::async_trait;
@@ -15,13 +14,12 @@ use std::{fmt, sync::Arc};
 pub struct DetachedSession(pub(crate) Arc<ClientSession>);
 
 impl DetachedSession {
-    /// Whose it is.
     #[must_use]
     pub fn client_id(&self) -> &ClientId {
         &self.0.client_id
     }
 
-    /// No other session of this broker ever has this number.
+    /// Returns a number that is unique among all sessions of this broker.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.0.number
@@ -42,49 +40,45 @@ impl fmt::Debug for DetachedSession {
     }
 }
 
-/// The session cannot be kept: it ends with its connection, and what subscribed to it is gone.
+/// The store cannot accept the session, so the session and its subscriptions end with the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NotKept;
 
-/// Whether there is such a session cannot be known now.
+/// The store cannot currently determine whether the session exists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SessionsUnavailable;
 
-/// The sessions of one node that no connection holds; at most one of each client.
+/// Stores the offline sessions of one node, at most one per client.
 #[async_trait]
 pub trait SessionStore: Send + Sync + 'static {
-    /// Keeps a session until then, or keeps one longer that is there. Gives back the client's other one, which ends.
-    /// Never waits: a connection has ended, and no client awaits the result.
-    ///
-    /// # Errors
-    /// When it cannot be kept. Nothing has changed.
+    /// Stores a session until `until`, or updates its expiry if it is already stored. Returns any other session of the
+    /// same client, which the caller ends. Never blocks. On error, the store is unchanged.
     fn keep(&self, session: &DetachedSession, until: BootTime) -> Result<Option<DetachedSession>, NotKept>;
 
-    /// The session of a client. A CONNECT waits for this, to go on with it or to learn whose it is, and so does another node
-    /// that the client went to.
+    /// Looks up a client's session. A CONNECT waits for the result to resume the session or check its owner, and so
+    /// does a request from another node.
     ///
     /// # Errors
-    /// When that cannot be known now. The client is refused (0x88), and never gets an empty session instead.
+    /// Fails if the store is unavailable. The client is then rejected with 0x88 instead of getting an empty session.
     async fn find(&self, client_id: &ClientId) -> Result<Option<DetachedSession>, SessionsUnavailable>;
 
-    /// The same, if the answer is at hand. Never waits; `None` is inconclusive. Where later claims of the client cannot be noted
-    /// at its session, it is lost to a client whose CONNECT on another node fails.
+    /// Looks up a session without blocking; `None` does not prove that it is absent. The broker uses this to record
+    /// later claims. Without it, a client loses its session when a CONNECT on another node fails.
     fn at_hand(&self, _client_id: &ClientId) -> Option<DetachedSession> {
         None
     }
 
-    /// A connection holds this very session again, or it moved, or it ended. Never waits.
+    /// Removes exactly this session, because it was resumed, moved or ended. Never blocks.
     fn remove(&self, session: &DetachedSession);
 
-    /// The client begins anew: gives back what was kept of it, which ends. Never waits.
+    /// Removes and returns the client's session when a new one replaces it. The caller ends it. Never blocks.
     fn discard(&self, client_id: &ClientId) -> Option<DetachedSession>;
 
-    /// Takes out sessions whose time is over, at most so many, those due first.
+    /// Removes and returns expired sessions, earliest first, up to the given limit.
     fn take_due(&self, now: BootTime, most: usize) -> Vec<DetachedSession>;
 
-    /// All of them, to check them after a change of users or policies. Never waits.
+    /// Returns all sessions, so that they can be checked after users or policies change. Never blocks.
     fn all(&self) -> Vec<DetachedSession>;
 
-    /// How many there are.
     fn count(&self) -> usize;
 }

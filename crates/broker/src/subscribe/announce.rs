@@ -1,5 +1,5 @@
-//! A SUBSCRIBE is answered once every other live node knows of it, so that whatever is accepted anywhere after the SUBACK
-//! reaches the subscriber.
+//! Delays the SUBACK until every other live node knows the subscription, so that a message accepted on any node after
+//! the SUBACK reaches the subscriber.
 
 use crate::{connection::Connection, subscribe::SubscribeHandler};
 use rollcall_contracts::Announced;
@@ -12,26 +12,26 @@ use std::{
     time::Duration,
 };
 
-/// Leases that a SUBSCRIBE waits at most for the other nodes: one that is silent is counted out before.
+/// Timeout of a SUBSCRIBE's wait for the other nodes, in lease durations. An unresponsive node is fenced sooner.
 const LEASES_PER_SUBSCRIBE: u64 = 3;
 
-/// What became of a SUBSCRIBE.
+/// The immediate or pending result of a SUBSCRIBE.
 #[derive(Debug)]
 pub enum Subscribed {
-    /// It is decided.
+    /// The results are final.
     Now(Vec<SubscribeAnswer>),
-    /// The subscriptions are there; whether the other nodes know is not known yet. Nothing that the client sends after it
-    /// may be handled before this resolves.
+    /// The results are pending, usually until the other nodes know the subscriptions. The caller must not handle the
+    /// client's later packets before this resolves.
     Later(LaterAnswers),
 }
 
-/// The answers to a SUBSCRIBE once the other nodes know of it. Resolves within a deadline. Dropping it leaves the
-/// subscriptions to their session.
+/// Resolves to the results of a SUBSCRIBE once the other nodes know of it, or after a timeout. Dropping it does not
+/// remove subscriptions that were already added.
 pub struct LaterAnswers(pub(super) Pin<Box<dyn Future<Output = Vec<SubscribeAnswer>> + Send>>);
 
 impl SubscribeHandler {
-    /// Holds the answers back until the other nodes know of what is granted. A filter that was there before counts as
-    /// well: its announcement may still be on its way.
+    /// Delays the results until the other nodes know the granted subscriptions. This includes filters that already
+    /// existed, because their announcement may still be in flight.
     pub(super) fn announced(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
@@ -58,15 +58,15 @@ impl SubscribeHandler {
         })))
     }
 
-    /// Rolls back when the announcement did not reach every node: new filters are removed and nothing is granted.
+    /// Refuses every filter and removes the newly added ones, after an announcement that did not reach every node.
     fn take_back(
         &self,
         connection: &Connection,
         filters: &[String],
         answers: Vec<SubscribeAnswer>,
     ) -> Vec<SubscribeAnswer> {
-        tracing::warn!("a SUBSCRIBE is refused: not every node could be told of it");
-        tracing::debug!(client_id = %connection.client_id, "this client's SUBSCRIBE is refused");
+        tracing::warn!("refused a SUBSCRIBE because it could not be announced to every node");
+        tracing::debug!(client_id = %connection.client_id, "refused this client's SUBSCRIBE");
         let taken_back = |(filter, answer): (&String, SubscribeAnswer)| match answer {
             SubscribeAnswer::Granted { is_new, .. } => {
                 if is_new {
@@ -92,6 +92,6 @@ impl Future for LaterAnswers {
 
 impl fmt::Debug for LaterAnswers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LaterAnswers")
+        f.write_str("PendingSubscribeResults")
     }
 }

@@ -1,5 +1,7 @@
-//! A shared subscription ends with its last member, and its backlog is dropped. Both happen in the background, so a new member
-//! waits for them: it would otherwise receive that backlog.
+//! Makes a new member of a shared subscription wait for the cleanup of an ended subscription with the same name.
+//!
+//! A shared subscription ends with its last member, and its backlog is dropped. Both happen in the background, so
+//! without the wait the new member would receive that backlog.
 
 use crate::{
     connection::Connection, inboxes::Inboxes, permissions::Permissions, resources::Resources,
@@ -12,11 +14,12 @@ use rollcall_types::{ClientId, InboxGroup, LogIndex};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// Covers an election. After it the client subscribes anyway, so that one unavailable group blocks no subscription.
+/// Long enough for a leader election. After it the client subscribes anyway, so that an unavailable group blocks no
+/// subscription.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Members of one group that are checked for a deleted user at a time.
+/// Number of members per query when a group is searched for sessions of deleted users.
 const MEMBERS_PAGE: u32 = 64;
 
 /// Waits for the cleanup of an ended shared subscription.
@@ -39,7 +42,8 @@ impl ShareCleanup {
         })
     }
 
-    /// Returns when these shared subscriptions hold nothing that an ended subscription of the same name left behind.
+    /// Waits until no messages remain from ended shared subscriptions with these filters, or until [`CLEANUP_TIMEOUT`]
+    /// passes.
     pub(super) async fn await_ended_shares(&self, connection: &Connection, filters: &[Arc<str>]) {
         let Some(log) = self.inboxes.inbox_log().map(Arc::as_ref) else { return };
         let cleanup = async {
@@ -57,7 +61,8 @@ impl ShareCleanup {
         let _ = timeout(CLEANUP_TIMEOUT, cleanup).await;
     }
 
-    /// A clean start without session expiry does not attach, so the client's previous inbox may still exist.
+    /// Deletes the client's previous inbox. It may still exist, because a clean start without session expiry does not
+    /// attach.
     async fn delete_replaced_inbox(&self, connection: &Connection) -> Option<()> {
         let previous = self.inboxes.session_in_inbox(&connection.client_id).await.ok()?;
         if let Some(previous) = previous.filter(|previous| previous.epoch < connection.epoch) {
@@ -66,7 +71,8 @@ impl ShareCleanup {
         Some(())
     }
 
-    /// `None` until the group has no member, or one of an existing user.
+    /// Deletes one page of members that belong to deleted users. Returns `Some` once no member is left or a member of
+    /// an existing user is found, and `None` if the caller must call again.
     async fn delete_members_of_deleted_users(&self, log: &dyn InboxLog, group: InboxGroup, filter: &str) -> Option<()> {
         let query = Query::Filters { prefix: filter.to_owned(), after: String::new(), most: 1, members: MEMBERS_PAGE };
         let (_, Answer::Filters(found)) = log.query(group, query).await.ok()? else { return None };
@@ -79,18 +85,19 @@ impl ShareCleanup {
         None
     }
 
-    /// False if the session exists and its user does too.
+    /// Deletes the session if its user was deleted. Returns false if both the session and its user exist.
     async fn delete_if_of_deleted_user(&self, client_id: &ClientId) -> Option<bool> {
         let Some(session) = self.inboxes.session_in_inbox(client_id).await.ok()? else { return Some(true) };
         if !self.admission.is_of_deleted_user(&session) {
             return Some(false);
         }
-        // The client id is freed first: after a failure, only the inbox shows that this is still to do.
+        // Free the client id first: after a failure, only the remaining inbox shows that work is left.
         self.store.record_session_expiry(client_id, session.epoch, 0).ok()?.await.ok()?;
         self.inboxes.delete_in_inbox(client_id, session.epoch).await.ok().map(|_| true)
     }
 
-    /// Returns when the filter has no parked messages, or has a member that they belong to. Only the leaders drop them.
+    /// Waits until the filter has no parked messages, or has a member to receive them. Only the group leaders drop
+    /// parked messages.
     async fn await_dropped_or_owned(&self, log: &dyn InboxLog, filter: &Arc<str>) {
         let groups = log.groups();
         let parked = || join_all(groups.iter().map(|&group| retry(move || has_parked(log, group, filter))));
@@ -100,7 +107,7 @@ impl ShareCleanup {
         }
         let dropped = retry(|| async { parked().await.iter().all(|(_, has_parked)| !has_parked).then_some(()) });
         let owned = async {
-            // Until then, the routes may still name the member that has left.
+            // Wait for current routes first, because older ones may still list the member that left.
             let board = self.subscriptions.route_board();
             let known = |(&group, &(index, _)): (&InboxGroup, &(LogIndex, bool))| {
                 OptionFuture::from(board.as_ref().map(|board| board.inbox_routes_known(group, index)))
@@ -122,7 +129,7 @@ async fn has_parked(log: &dyn InboxLog, group: InboxGroup, filter: &Arc<str>) ->
     }
 }
 
-/// The caller bounds it with [`CLEANUP_TIMEOUT`].
+/// Repeats `attempt` until it returns `Some`. The caller limits the time with [`CLEANUP_TIMEOUT`].
 async fn retry<T, F: Future<Output = Option<T>>>(attempt: impl Fn() -> F) -> T {
     loop {
         if let Some(result) = attempt().await {

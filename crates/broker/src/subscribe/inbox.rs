@@ -1,4 +1,4 @@
-//! Subscriptions of a session with an inbox are written to its group before they are answered.
+//! Writes the subscriptions of a persistent session to its inbox group before the SUBACK is sent.
 
 use crate::{connection::Connection, subscribe::SubscribeHandler, subscriptions::PathChange};
 use rollcall_contracts::Announced;
@@ -8,7 +8,8 @@ use rollcall_types::QoS;
 use std::{num::NonZeroU32, sync::Arc};
 
 impl SubscribeHandler {
-    /// Writes what a SUBSCRIBE was granted. `None` for a session without an inbox.
+    /// Writes the granted subscriptions to the inbox. Returns `None` if the session has no inbox or nothing was
+    /// granted.
     pub(super) fn write_subscriptions(
         self: &Arc<Self>,
         connection: &Connection,

@@ -1,5 +1,5 @@
-//! Subscribing and unsubscribing: what a client asks for is authorised, stored, announced, and answered. What is kept is in
-//! `mod.rs`.
+//! Handles SUBSCRIBE and UNSUBSCRIBE: authorizes each filter, stores it, announces it to the other nodes and returns
+//! the results. The subscription table is in `subscriptions/mod.rs`.
 
 pub(crate) mod announce;
 pub(crate) mod ended_shares;
@@ -31,10 +31,10 @@ use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer, Unsub
 use std::{num::NonZeroU32, sync::Arc};
 use tokio_util::task::TaskTracker;
 
-/// Too many UNSUBSCRIBE packets in this second.
+/// The error for an UNSUBSCRIBE that exceeds the rate limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OverRate {
-    /// Milliseconds to wait, at least 1.
+    /// Always at least 1.
     pub retry_after_ms: u64,
 }
 
@@ -85,15 +85,15 @@ impl SubscribeHandler {
         })
     }
 
-    /// The same for an UNSUBSCRIBE that [`SubscribeHandler::unsubscribe`] refused, which then goes on with
-    /// [`SubscribeHandler::unsubscribe_again`].
+    /// Waits for quota and charges it, for an UNSUBSCRIBE that [`SubscribeHandler::unsubscribe`] refused. The caller
+    /// then calls [`SubscribeHandler::unsubscribe_again`].
     pub async fn room_to_unsubscribe(self: Arc<Self>, retry_after_ms: u64) {
         let admit = || self.admission.admit(Rated::Unsubscribes);
         in_line(&self.rate_waiters, Some(retry_after_ms), admit, || {}).await;
     }
 
-    /// Subscribes, and waits until the other nodes know. Each filter gets an answer in its place; those with a code are
-    /// refused already.
+    /// Adds the subscriptions and announces them to the other nodes. Returns one result per filter, in order. A filter
+    /// that is passed with a reason code is refused with that code.
     pub fn subscribe(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
@@ -121,7 +121,7 @@ impl SubscribeHandler {
         })))
     }
 
-    /// The shared subscriptions that the session is about to join, if the cluster can hold parked messages for them.
+    /// Returns the shared subscriptions that the session is about to join, if the cluster supports parked messages.
     fn shares_to_join(
         &self,
         connection: &Connection,
@@ -176,10 +176,10 @@ impl SubscribeHandler {
         };
         let answers: Vec<_> = filters.iter().map(answer).collect();
         let written = self.write_subscriptions(connection, subscription_id, filters, &answers, paths);
-        // Whoever looked through the subscriptions meanwhile may not have seen these.
+        // A concurrent access check may have missed the new subscriptions.
         if self.admission.access_version() != access_version {
             self.access.recheck(connection);
-            // One that was taken away before it was written is in the inbox again.
+            // A subscription that was revoked before the write has just been written to the inbox, so remove it again.
             for (requested, _) in filters
                 .iter()
                 .filter(|(one, _)| written.is_some() && self.refuse_subscription(connection, one).is_some())
@@ -191,10 +191,8 @@ impl SubscribeHandler {
         self.announced(connection, filters, answers, written)
     }
 
-    /// Unsubscribes.
-    ///
-    /// # Errors
-    /// When there are too many in this second. Nothing has changed.
+    /// Removes the subscriptions and returns one result per filter. Fails without changing anything if the UNSUBSCRIBE
+    /// rate limit is exceeded.
     pub fn unsubscribe(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
@@ -206,7 +204,8 @@ impl SubscribeHandler {
         Ok(self.unsubscribe_again(connection, filters, user))
     }
 
-    /// Unsubscribes after [`SubscribeHandler::room_to_unsubscribe`].
+    /// Removes the subscriptions without charging the rate limit. Call it after
+    /// [`SubscribeHandler::room_to_unsubscribe`].
     pub fn unsubscribe_again(
         self: &Arc<Self>,
         connection: &Arc<Connection>,

@@ -1,8 +1,8 @@
-//! Changes of subscriptions that move a topic between its two paths to a persistent session.
+//! Handles subscription changes that switch a topic between the two delivery paths of a persistent session.
 //!
-//! A QoS 1 or 2 message goes through the inbox, unless only subscriptions of QoS 0 match it. Then the session's node delivers it.
-//! A change opens the new path first, waits for the messages in flight on the old one, and then closes that. No message is lost,
-//! and one that is published meanwhile may arrive on both.
+//! A QoS 1 or 2 message goes through the inbox, unless only QoS 0 subscriptions match it. In that case the session's
+//! node delivers it directly. A change opens the new path, waits for the messages in flight on the old path, and then
+//! closes the old path. No message is lost, but one that is published during the change may arrive on both paths.
 
 use crate::{
     client_session::ClientSession, inboxes::write::FLUSH_TIMEOUT, peers::wire::Request, subscribe::SubscribeHandler,
@@ -16,11 +16,12 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Pause before a group is asked again whether it has relayed its messages.
+/// Delay between two checks of whether a group has relayed its messages.
 const RELAY_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 impl SubscribeHandler {
-    /// Runs as a task, so that the node's table and the inbox agree in the end even if the caller gives up.
+    /// Writes subscriptions that change the delivery path. It runs as a task, so that the node's table and the inbox
+    /// end up consistent even if the caller drops the future.
     pub(super) fn subscribe_with_path_change(
         self: &Arc<Self>,
         session: Arc<ClientSession>,
@@ -33,7 +34,7 @@ impl SubscribeHandler {
             if paths.out_of_inbox {
                 this.flush_path_to_inbox(link.group.id).await;
             }
-            // A policy or an operator may have removed one meanwhile.
+            // A policy change or an operator may have removed a subscription in the meantime.
             subscriptions.retain(|one| this.subscriptions.contains(&session, &one.filter));
             let filters: Vec<String> = subscriptions.iter().map(|one| one.filter.clone()).collect();
             let written = this.inboxes.subscribe_inbox(link, subscriptions);
@@ -52,7 +53,8 @@ impl SubscribeHandler {
         Box::pin(async move { matches!(task.await, Ok(Some(true))) })
     }
 
-    /// Removes subscriptions from the inbox. `out_of_inbox`: one of QoS 0 may take their messages over.
+    /// Removes subscriptions from the inbox. `out_of_inbox` is true if a QoS 0 subscription may receive their messages
+    /// from now on.
     pub(super) fn write_unsubscribe(
         self: &Arc<Self>,
         session: &Arc<ClientSession>,
@@ -74,7 +76,7 @@ impl SubscribeHandler {
         });
     }
 
-    /// Returns when all nodes route to this one, and what they published before is in the group.
+    /// Waits until all nodes route to this node and their earlier messages are committed in `group`.
     async fn flush_path_to_inbox(&self, group: InboxGroup) {
         let flushed = async {
             OptionFuture::from(self.subscriptions.announce()).await;
@@ -89,7 +91,7 @@ impl SubscribeHandler {
     }
 }
 
-/// Returns when the target has taken the QoS 2 messages that the source holds for it now.
+/// Waits until `target` has ingested the QoS 2 messages that `source` currently holds for it.
 async fn flush_relay(log: &dyn InboxLog, source: InboxGroup, target: InboxGroup) -> Option<()> {
     let waiting = async || match log.query(source, Query::Numbers(vec![Reader::Group(target)])).await {
         Ok((_, Answer::Numbers(mut numbers))) => numbers.pop(),

@@ -1,4 +1,4 @@
-//! Which sessions of this node want a message.
+//! Finds the local sessions whose subscriptions match a message.
 
 use crate::{
     client_session::ClientSession,
@@ -12,13 +12,14 @@ use rollcall_routing::Affinity;
 use rollcall_types::{Message, QoS};
 use std::{cell::LazyCell, num::NonZeroU32, sync::Arc};
 
-/// One session that wants a message, all its matching subscriptions taken together; a shared one by itself.
+/// A session that should receive a message. Its matching non-shared subscriptions are merged into one entry, and each
+/// shared subscription has its own.
 pub(crate) struct Wanted {
     pub(crate) session: Arc<ClientSession>,
     pub(crate) qos: QoS,
     pub(crate) retain_as_published: bool,
     pub(crate) subscription_ids: Vec<NonZeroU32>,
-    /// The shared one, by its whole filter.
+    /// The full `$share/group/filter` string, if the match is a shared subscription.
     pub(crate) group: Option<Arc<str>>,
 }
 
@@ -35,9 +36,9 @@ impl Wanted {
 }
 
 impl Subscriptions {
-    /// The sessions that want a part of a message, each once, in order of their numbers; then one of each shared
-    /// subscription. And whether any subscription matched, that of a publisher who wants nothing of its own among them.
-    /// Of an event, the member is that of the client which it is about.
+    /// Returns the matching sessions that `part` selects: each non-shared subscriber once, ordered by session number,
+    /// then one member per shared subscription. For an event, the member is chosen by the event's client id. The flag
+    /// is true if any subscription matched, even one that No Local excludes.
     pub(crate) fn wanted(
         &self,
         message: &Message,
@@ -85,7 +86,7 @@ impl Subscriptions {
         (wanted, matched)
     }
 
-    /// Whether any subscription matches.
+    /// Returns true if any local subscription matches the topic.
     pub(crate) fn has_match(&self, topic: &str) -> bool {
         let inner = self.inner.read();
         let mut found = false;
@@ -94,7 +95,7 @@ impl Subscriptions {
         found
     }
 
-    /// A member of a shared subscription for a message that so many others could not take.
+    /// Chooses a member of a shared subscription after `tried` other members could not accept the message.
     pub(crate) fn member(&self, group: &Arc<str>, qos: QoS, client_hash: u64, tried: usize) -> Option<Wanted> {
         let inner = self.inner.read();
         let (session, options) = inner.groups.choose(inner.groups.number(group)?, qos, client_hash, tried)?;
@@ -102,7 +103,7 @@ impl Subscriptions {
     }
 }
 
-/// Of an event, the client that it is about.
+/// Returns the affinity of the client that an event describes, or `None` for other messages.
 fn affinity_of(message: &Message) -> Option<Affinity> {
     let is_event = message.topic.starts_with(EVENTS_ROOT);
     let about = is_event.then(|| client_of_event(&message.payload)).flatten();

@@ -1,5 +1,5 @@
-//! The subscriptions of this node's sessions. `matching.rs` finds those that want a message, and `subscribe.rs` answers
-//! clients.
+//! Stores the subscriptions of this node's sessions and announces their routes to the other nodes. `matching.rs`
+//! matches messages against them, and `subscribe/mod.rs` handles SUBSCRIBE packets.
 
 pub(crate) mod matching;
 pub(crate) mod options;
@@ -26,7 +26,7 @@ use std::{
     sync::{Arc, atomic},
 };
 
-/// Who wants what on this node.
+/// The subscription table of this node.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     inner: RwLock<Inner>,
@@ -40,47 +40,45 @@ struct Routes(Option<Arc<dyn RouteBoard>>);
 #[derive(Debug, Default)]
 struct Inner {
     table: SubscriptionTable<Subscriber, Options>,
-    /// Groups of shared subscriptions, each once with its filter.
+    /// The filter of each shared subscription, keyed by group number.
     shared: SubscriptionTable<u64, ()>,
     groups: Groups,
 }
 
-/// One session as the table names it: by its number.
+/// A session as a key in the subscription table, compared by session number.
 #[derive(Clone, Debug)]
 struct Subscriber(Arc<ClientSession>);
 
-/// Subscriptions at most.
 #[derive(Clone, Copy)]
 pub(crate) struct Most {
-    /// 0: no limit.
+    /// 0 means no limit.
     pub(crate) of_client: usize,
     pub(crate) in_all: usize,
 }
 
-/// What a SUBSCRIBE did to one filter.
+/// The effect of adding or replacing one subscription.
 #[derive(Clone, Copy)]
 pub(crate) struct Entered {
     pub(crate) is_new: bool,
     pub(crate) path: PathChange,
 }
 
-/// Where the QoS 1 and 2 messages of a session with an inbox may change their path.
+/// Indicates whether a subscription change may switch QoS 1 and 2 messages between direct delivery and the inbox.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct PathChange {
-    /// [`Subscriptions::settle`] must follow.
+    /// If true, the caller must call [`Subscriptions::settle`] once the inbox has the subscription.
     pub(crate) into_inbox: bool,
     pub(crate) out_of_inbox: bool,
 }
 
-/// Why a subscription was not made.
 pub(crate) enum NotAdded {
-    /// The connection has lost its session.
+    /// The connection is no longer attached to its session.
     NotHeld,
-    /// This limit is reached.
+    /// The named limit is reached.
     TooMany(&'static str),
 }
 
-/// What a subscription was granted with.
+/// The QoS and Subscription Identifier of an existing subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Granted {
     pub(crate) qos: QoS,
@@ -93,7 +91,8 @@ impl Subscriptions {
         Subscriptions { inner: RwLock::new(Inner { groups, ..Inner::default() }), routes: Routes(routes) }
     }
 
-    /// Waits until the other nodes know all there is; `None` when there is none.
+    /// Returns a future that resolves when the other nodes know all current routes, or `None` if there is nothing to
+    /// wait for.
     pub(crate) fn announce(&self) -> Option<Announced> {
         self.routes.0.as_ref()?.announce()
     }
@@ -102,7 +101,7 @@ impl Subscriptions {
         self.routes.0.clone()
     }
 
-    /// Makes or replaces a subscription, and announces it. True when it is new.
+    /// Adds or replaces a subscription and announces its route. Returns true if the subscription is new.
     fn enter(&self, inner: &mut Inner, session: &Arc<ClientSession>, filter: &str, options: Options) -> bool {
         let before = inner.uses_inbox(session, filter);
         let qos_0_only = session.reads_from_inbox(options.matched_qos());
@@ -119,7 +118,7 @@ impl Subscriptions {
         before.is_none()
     }
 
-    /// Takes a subscription away, and announces it.
+    /// Removes a subscription and announces the removal of its route.
     fn take(&self, inner: &mut Inner, session: &Arc<ClientSession>, filter: &str) -> Option<Granted> {
         let options = inner.options(session, filter)?;
         inner.remove(session, filter);
@@ -127,7 +126,7 @@ impl Subscriptions {
         Some(Granted { qos: options.qos, subscription_id: options.subscription_id })
     }
 
-    /// The inbox takes the QoS 1 and 2 messages of these subscriptions now.
+    /// Records that the inbox now receives the QoS 1 and 2 messages of these subscriptions.
     pub(crate) fn settle(&self, session: &Arc<ClientSession>, filters: &[String]) {
         let mut inner = self.inner.write();
         for filter in filters {
@@ -137,7 +136,7 @@ impl Subscriptions {
         }
     }
 
-    /// Sessions without a connection that are subscribed to something.
+    /// Returns the offline in-memory sessions that have at least one subscription.
     pub(crate) fn sessions_away(&self) -> Vec<Arc<ClientSession>> {
         let inner = self.inner.read();
         let own = inner.table.sessions().map(|subscriber| subscriber.0.clone());
@@ -150,24 +149,24 @@ impl Subscriptions {
         away
     }
 
-    /// Takes a subscription from a session without a connection; false when it has one, or no such subscription.
+    /// Removes a subscription from an offline session. Returns false if the session is connected or has no such
+    /// subscription.
     pub(crate) fn remove_away(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
         let mut inner = self.inner.write();
         !session.is_held() && self.take(&mut inner, session, filter).is_some()
     }
 
-    /// Whether the session is subscribed to exactly this filter.
+    /// Returns true if the session is subscribed to exactly this filter.
     pub(crate) fn contains(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
         self.inner.read().options(session, filter).is_some()
     }
 
-    /// How many there are.
     pub(crate) fn count(&self) -> usize {
         let inner = self.inner.read();
         inner.table.len() + inner.groups.len()
     }
 
-    /// Makes or replaces a subscription.
+    /// Adds or replaces a subscription of the connection's session.
     pub(crate) fn add(
         &self,
         connection: &Connection,
@@ -179,7 +178,7 @@ impl Subscriptions {
         let filter = requested.filter.as_str();
         let subscriber = Subscriber(session.clone());
         let mut inner = self.inner.write();
-        // Under this lock, so that a session that ends leaves nothing behind.
+        // Check under the table lock, so that a session that ends concurrently leaves no subscription behind.
         if !session.is_held_by(connection.number) {
             return Err(NotAdded::NotHeld);
         }
@@ -207,15 +206,15 @@ impl Subscriptions {
         Ok(Entered { is_new: self.enter(&mut inner, session, filter, options), path })
     }
 
-    /// What the subscription was granted with; `None` when there was none.
+    /// Removes a subscription and returns its granted options, or `None` if nothing was removed.
     pub(crate) fn remove(&self, connection: &Connection, filter: &str) -> Option<Granted> {
         let mut inner = self.inner.write();
-        // A connection that lost its session to a later one changes nothing of it.
+        // A connection whose session was taken over must not change the subscriptions.
         let held = connection.session.is_held_by(connection.number);
         held.then(|| self.take(&mut inner, &connection.session, filter))?
     }
 
-    /// The subscriptions of a session, for another node.
+    /// Returns a session's subscriptions in the form sent to other nodes.
     pub(crate) fn of(&self, session: &Arc<ClientSession>) -> Vec<MovedSubscription> {
         let inner = self.inner.read();
         let subscriber = Subscriber(session.clone());
@@ -227,7 +226,7 @@ impl Subscriptions {
         own.chain(shared).map(|(filter, options)| options.moved(filter)).collect()
     }
 
-    /// Subscribes a session to what it had on another node.
+    /// Adds the subscriptions that a session had on another node.
     pub(crate) fn add_moved(&self, session: &Arc<ClientSession>, moved: Vec<MovedSubscription>) {
         let mut inner = self.inner.write();
         for one in moved {
@@ -242,22 +241,23 @@ impl Subscriptions {
         }
     }
 
-    /// The session has a connection now, or has none any more: where it is a member matters to others.
+    /// Announces the session's shared subscriptions again after it connects or disconnects, because other nodes prefer
+    /// connected members.
     pub(crate) fn came_or_went(&self, session: &ClientSession) {
         if self.inner.read().groups.filters_of(session.number).is_empty() {
             return;
         }
-        // Not side by side with another change of the same groups.
+        // The write lock serializes this announcement with other changes to the same groups.
         let inner = self.inner.write();
         for group in inner.groups.filters_of(session.number) {
             self.routes.announce_change(&inner.groups, group, true, false);
         }
     }
 
-    /// Takes all subscriptions of a session away, and says how many there were.
+    /// Removes all subscriptions of a session and returns their number.
     pub(crate) fn remove_all(&self, session: &Arc<ClientSession>) -> usize {
         let subscriber = Subscriber(session.clone());
-        // Most connections of a fleet subscribe to nothing: look before taking the lock that stops all deliveries.
+        // Most devices have no subscriptions, so check before taking the write lock, which blocks all deliveries.
         let has_any = {
             let inner = self.inner.read();
             inner.table.count_of(&subscriber) > 0 || !inner.groups.filters_of(session.number).is_empty()
@@ -279,17 +279,17 @@ impl Subscriptions {
         plain.len() + shared.len()
     }
 
-    /// One page of the routes announced to the other nodes.
+    /// Returns one page of the routes announced to the other nodes.
     pub(crate) fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
         self.routes.0.as_ref().map(|routes| routes.announced_routes(prefix, after, most)).unwrap_or_default()
     }
 
-    /// The members of one shared subscription, so many at most.
+    /// Returns the members of one shared subscription, up to the given limit.
     pub(crate) fn members_of(&self, whole: &str, most: usize) -> Vec<Arc<ClientSession>> {
         self.inner.read().groups.sessions_of(whole).take(most).cloned().collect()
     }
 
-    /// All members of shared subscriptions.
+    /// Returns the members of all shared subscriptions, each with its full filter.
     pub(crate) fn members(&self) -> Vec<(Arc<str>, Arc<ClientSession>)> {
         self.inner.read().groups.all().map(|(group, member)| (group.clone(), member.clone())).collect()
     }
@@ -324,7 +324,7 @@ impl fmt::Debug for Routes {
 }
 
 impl Inner {
-    /// True when the subscription is new.
+    /// Returns true if the subscription is new.
     fn add(&mut self, session: &Arc<ClientSession>, filter: &str, options: Options) -> bool {
         let Some((_, bare)) = split_shared(filter) else {
             return self.table.add(Subscriber(session.clone()), filter, options) == Added::New;
@@ -336,7 +336,8 @@ impl Inner {
         is_new
     }
 
-    /// Whether the QoS 1 and 2 messages of a subscription come from the inbox; `None` if there is no such subscription.
+    /// Returns whether the subscription's QoS 1 and 2 messages come from the inbox, or `None` if the subscription does
+    /// not exist.
     fn uses_inbox(&self, session: &Arc<ClientSession>, filter: &str) -> Option<bool> {
         self.options(session, filter).map(|options| session.reads_from_inbox(options.matched_qos()))
     }

@@ -1,9 +1,8 @@
-//! The options of a subscription, plain or shared.
+//! The options of a shared or non-shared subscription.
 
 use rollcall_types::QoS;
 use std::num::NonZeroU32;
 
-/// What a subscription carries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     pub(crate) qos: QoS,
@@ -13,19 +12,21 @@ pub(crate) struct Options {
     pub(crate) in_inbox: InInbox,
 }
 
-/// Whether the inbox already takes the QoS 1 and 2 messages of a subscription. Until then they arrive as they did before.
+/// Tracks the switch of a subscription's QoS 1 and 2 messages to the inbox. Until it completes, they use the previous
+/// path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InInbox {
-    /// Yes, or it never will.
+    /// The switch is complete, or the subscription does not use an inbox.
     Settled,
     /// The subscription had QoS 0, and this node still delivers at that QoS.
     Upgrading,
-    /// The subscription is new, and must not stop what an overlapping one of QoS 0 delivers.
+    /// The subscription is new. It must not interrupt the deliveries of an overlapping QoS 0 subscription.
     Adding,
 }
 
 impl Options {
-    /// The QoS at which this node matches messages. Above 0, a session with an inbox gets them from there.
+    /// Returns the QoS at which this node matches messages. Above QoS 0, a session with an inbox receives them from the
+    /// inbox.
     pub(crate) fn matched_qos(&self) -> QoS {
         if self.in_inbox == InInbox::Upgrading { QoS::AtMostOnce } else { self.qos }
     }

@@ -1,4 +1,4 @@
-//! The members of shared subscriptions on this node, and whose turn it is.
+//! Stores the local members of shared subscriptions and chooses the member that receives a message.
 
 use crate::{client_session::ClientSession, subscriptions::options::Options};
 use rollcall_routing::{Affinity, Strategy};
@@ -12,23 +12,23 @@ use std::{
     },
 };
 
-/// All groups of this node, by number.
+/// All shared subscription groups with members on this node.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     by_number: HashMap<u64, Group>,
-    /// By whole filter, `$share/group/filter`.
+    /// Maps the full `$share/group/filter` string to the group number.
     by_name: HashMap<Arc<str>, u64>,
-    /// The whole filters of each session, by its number.
+    /// Maps a session number to the full filters of the session's shared subscriptions.
     of_session: HashMap<u64, Vec<Arc<str>>>,
     next: u64,
-    /// Members of all groups together.
+    /// Total number of members in all groups.
     count: usize,
     strategy: Strategy,
-    /// Where chance comes from: clients cannot foresee how it hashes.
+    /// The source of randomness for the random strategy. Clients cannot predict its output.
     chance: RandomState,
 }
 
-/// One group and filter.
+/// One shared subscription, identified by its group name and filter.
 #[derive(Debug)]
 struct Group {
     name: Arc<str>,
@@ -36,13 +36,11 @@ struct Group {
     turn: AtomicUsize,
 }
 
-/// What adding a member came to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Joined {
     pub(crate) group: u64,
-    /// The group is new: its filter has to be matched from now on.
+    /// The group is new, so the caller must add its filter to the match table.
     pub(crate) is_first: bool,
-    /// The session was no member before.
     pub(crate) is_new: bool,
 }
 
@@ -80,7 +78,8 @@ impl Groups {
         Joined { group: number, is_first, is_new }
     }
 
-    /// Takes a member out. `None` when it was none; otherwise the group's number if that was the last one.
+    /// Removes a member. Returns `None` if the session was not a member, and the group's number if the group is now
+    /// empty.
     pub(crate) fn leave(&mut self, session: u64, whole: &str) -> Option<Option<u64>> {
         let number = *self.by_name.get(whole)?;
         let group = self.by_number.get_mut(&number)?;
@@ -105,7 +104,7 @@ impl Groups {
         self.of_session.get(&session).map_or(&[], Vec::as_slice)
     }
 
-    /// The whole filters of a session, with what each carries.
+    /// Returns the full filters of a session's shared subscriptions, with their options.
     pub(crate) fn options_of(&self, session: u64) -> impl Iterator<Item = (&str, &Options)> {
         self.filters_of(session).iter().filter_map(move |whole| {
             let group = self.by_number.get(self.by_name.get(whole)?)?;
@@ -114,13 +113,12 @@ impl Groups {
         })
     }
 
-    /// The members of one group.
     pub(crate) fn sessions_of(&self, whole: &str) -> impl Iterator<Item = &Arc<ClientSession>> {
         let group = self.by_name.get(whole).and_then(|number| self.by_number.get(number));
         group.into_iter().flat_map(|group| group.members.iter().map(|(member, _)| member))
     }
 
-    /// All members, group by group.
+    /// Returns the members of all groups, each with its group's full filter.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ClientSession>)> {
         self.by_number.values().flat_map(|group| group.members.iter().map(|(member, _)| (&group.name, member)))
     }
@@ -129,17 +127,19 @@ impl Groups {
         self.count
     }
 
-    /// The whole filter of a group.
+    /// Returns the full filter of a group.
     pub(crate) fn name(&self, group: u64) -> Option<&Arc<str>> {
         self.by_number.get(&group).map(|group| &group.name)
     }
 
-    /// The number of a group, by its whole filter.
+    /// Returns the number of the group with this full filter.
     pub(crate) fn number(&self, whole: &str) -> Option<u64> {
         self.by_name.get(whole).copied()
     }
 
-    /// The members of a group with a connection, or else all of them, who are away; and apart, those that read from inboxes.
+    /// Returns three values for a group: the number of connected members (or of offline members if none is connected),
+    /// whether those members are offline, and the number of members that read from an inbox, which are counted
+    /// separately.
     pub(crate) fn members(&self, whole: &str) -> (u32, bool, u32) {
         let (mut held, mut away, mut with_inbox) = (0, 0, 0);
         let group = self.by_name.get(whole).and_then(|number| self.by_number.get(number));
@@ -153,8 +153,8 @@ impl Groups {
         if held > 0 { (held, false, with_inbox) } else { (away, away > 0, with_inbox) }
     }
 
-    /// The member that gets all that is about one client, of those with a connection, if any has one. A message that is about none
-    /// goes by the strategy.
+    /// Chooses the member that receives all events about one client, preferring connected members. Without an affinity,
+    /// uses the configured strategy.
     pub(crate) fn choose_for(
         &self,
         group: u64,
@@ -169,8 +169,9 @@ impl Groups {
         held.or_else(|| members.max_by_key(drawn))
     }
 
-    /// A member that has a connection, chosen by the strategy; any other when none has. `tried` members could not take
-    /// the message before: by the hash of a client the next one is meant, otherwise it is somebody else's turn anyway.
+    /// Chooses a member by the configured strategy, preferring connected members. `tried` is the number of failed
+    /// attempts: the client hash strategy skips that many members, and the other strategies advance on every call
+    /// anyway.
     pub(crate) fn choose(
         &self,
         group: u64,
@@ -185,7 +186,7 @@ impl Groups {
             Strategy::RoundRobin => turn(),
             Strategy::Random => place(self.chance.hash_one(turn()), count),
             Strategy::HashOfClient => {
-                // Among those with a connection alone, as the publisher's node counted them.
+                // Choose only among connected members, because the publisher's node counted only those.
                 let held = group.members.iter().filter(|one| one.0.is_held() && gets_directly(one, qos));
                 let among = held.clone().count();
                 let chosen = place(client_hash.wrapping_add(u64::try_from(tried).unwrap_or(0)), among);
@@ -201,12 +202,12 @@ impl Groups {
     }
 }
 
-/// Whether this node may choose the member for a message of this QoS. Otherwise its inbox group does.
+/// Returns true if this node delivers messages of this QoS to the member. Otherwise the member's inbox group does.
 fn gets_directly((member, options): &(Arc<ClientSession>, Options), qos: QoS) -> bool {
     !member.reads_from_inbox(options.matched_qos().min(qos))
 }
 
-/// A place among so many.
+/// Maps a number to an index below `among`.
 fn place(number: u64, among: usize) -> usize {
     let among = u64::try_from(among).unwrap_or(u64::MAX).max(1);
     usize::try_from(number % among).unwrap_or(0)

@@ -1,7 +1,8 @@
-//! Keeps a client's new messages behind the will of its previous connection, although QoS 0 bypasses the inboxes.
+//! Orders a client's new messages after the will of its previous connection, although QoS 0 bypasses the inboxes.
 //!
-//! Before CONNACK, the client's node sends a marker to the nodes of the will's subscribers. The marker follows a QoS 0 will and
-//! precedes the client's QoS 0 messages in the same stream. For a will in an inbox, it places a barrier in the session.
+//! Before CONNACK, the client's node sends a marker to the nodes of the will's subscribers. The marker follows a QoS 0
+//! will and precedes the client's QoS 0 messages in the same stream. For a will in an inbox, the marker places a
+//! barrier in the subscriber's session.
 
 use crate::wills::Wills;
 use rollcall_contracts::{FanOut, NodeDelivery};
@@ -9,7 +10,8 @@ use rollcall_types::{ClientId, Message, MessageProperties, QoS};
 use std::sync::Arc;
 
 impl Wills {
-    /// The will is in its inboxes, or on its way to other nodes at QoS 0. Returns when no later message can overtake it.
+    /// Sends the marker and returns when no later message can overtake the will. The will must already be in its
+    /// inboxes or, at QoS 0, queued for the other nodes.
     pub(super) async fn order_behind_will(&self, client_id: &ClientId, topic: &str, qos: QoS) {
         if self.inboxes.inbox_log().is_none()
             || (qos > QoS::AtMostOnce && self.peers.spread_about(topic, client_id).inboxes.is_empty())

@@ -1,8 +1,9 @@
-//! The wills of connections that were displaced by one of this node. They are this node's to publish, as any message, before
-//! the newcomer hears that it is in: whatever it publishes then comes behind them, on every node and in what is retained.
+//! Publishes the will of a connection that was taken over by a connection on this node. The will is published like any
+//! message, before the new connection's CONNACK. The new connection's messages therefore follow it, on every node and
+//! in the retained store.
 //!
-//! Each node delivers wills that are due for another reason to its own subscribers (`retained/mod.rs`). Inbox groups
-//! take those from the feed, and a CONNECT waits for that, too.
+//! Each node delivers all other due wills to its own subscribers (`wills/mod.rs`). Inbox groups ingest those from the
+//! feed, and a CONNECT waits for that too.
 
 use crate::{
     publish::origin::WithoutConnection,
@@ -14,11 +15,12 @@ use rollcall_types::{ClientId, Message, PartitionId, QoS};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
 
-/// Longest wait of a CONNECT for the will of the connection before it.
+/// Maximum time that a CONNECT waits for the previous connection's will to be published.
 const OUT_WITHIN: Duration = Duration::from_secs(2);
 
 impl Wills {
-    /// A claim of this node has displaced a connection whose will is due. To be called before the feed delivers the claim.
+    /// Publishes the due will of a connection that a claim of this node has taken over. Call it before the feed
+    /// delivers that claim.
     pub fn will_of_displaced(self: &Arc<Self>, client_id: &ClientId, will: Arc<Message>) {
         let Some(incarnation) = self.lease.serving() else { return };
         self.under_way.lock().insert(client_id.clone());
@@ -27,13 +29,14 @@ impl Wills {
             let from = WithoutConnection { incarnation, client_id: client_id.clone() };
             let verdict = this.publisher.dispatch(&from, &will, true).verdict().await;
             this.order_behind_will(&client_id, &will.topic, will.qos).await;
-            tracing::debug!(%client_id, ?verdict, "the will of a displaced connection is published");
+            tracing::debug!(%client_id, ?verdict, "published the will of a connection that was taken over");
             this.under_way.lock().remove(&client_id);
             this.one_is_out.notify_waiters();
         });
     }
 
-    /// The will of this entry is due, and no claim has displaced its connection. Never blocks.
+    /// Records a will that became due without a takeover, so that the client's next CONNECT can wait for it. Never
+    /// blocks.
     pub fn note_due_will(&self, partition: PartitionId, entry: &FeedEntry, will: &Message) {
         if will.qos == QoS::AtMostOnce || self.inboxes.inbox_log().is_none() {
             return;
@@ -48,7 +51,7 @@ impl Wills {
         }
     }
 
-    /// Waits, not for long, until the will of the client's connection before this claim is out, if there was one.
+    /// Waits until the will of the client's previous connection, if any, is published, or until [`OUT_WITHIN`] passes.
     pub(crate) async fn await_displaced_will(&self, client_id: &ClientId, granted: &ClaimGranted) {
         let until = Instant::now() + OUT_WITHIN;
         // The feed delivers the will before the claim.
@@ -66,10 +69,10 @@ impl Wills {
         };
         if let Some(will) = untaken.of(client_id)
             && let Some(log) = self.inboxes.inbox_log()
-            // Boxed, since few of the CONNECTs that wait need it.
+            // Boxed, because few CONNECTs need this future.
             && timeout_at(until, Box::pin(in_all_inboxes(log.as_ref(), will))).await.is_err()
         {
-            tracing::debug!(%client_id, "a client is let in before its last will is in all inboxes");
+            tracing::debug!(%client_id, "timed out waiting for the previous will to reach all inboxes; accepting the client anyway");
         }
         loop {
             let mut one_is_out = pin!(self.one_is_out.notified());

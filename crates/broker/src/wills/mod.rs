@@ -1,4 +1,5 @@
-//! Wills. Each node delivers a due will from the feed to its own subscribers, and inbox groups take it from the feed too.
+//! Publishes wills. Each node delivers a due will from the feed to its own subscribers, and inbox groups ingest it from
+//! the feed too.
 
 pub(crate) mod barriers;
 pub(crate) mod displaced;
@@ -81,19 +82,20 @@ impl Wills {
         })
     }
 
-    /// A will for plain subscribers.
+    /// Builds the message with which an inbox group delivers a will to its non-shared subscribers.
     #[must_use]
     pub fn will_to_take(client_id: &ClientId, will: &Message) -> Publish {
-        // The id that `will_due` gives it: a session that moves into an inbox may get it both ways.
+        // Use the same id as `will_due`, because a session that is moving into an inbox may receive the will on both
+        // paths.
         let id = if will.qos == QoS::ExactlyOnce { hash_of_client(client_id.as_str()).max(1) } else { 0 };
         Publish { message: Arc::new(will.clone()), publisher: None, id, to: plain() }
     }
 
-    /// A will is due: it goes to the plain subscribers of this node. `for_all`: this node is the one that keeps it, if it
-    /// is to be retained, and that finds members of shared subscriptions for it.
+    /// Delivers a due will to this node's non-shared subscribers. If `for_all` is true, this node also does the work
+    /// that is needed once per cluster: it retains the will and dispatches it to shared subscriptions.
     pub fn will_due(&self, client_id: &ClientId, message: &Arc<Message>, for_all: bool) {
         let client_hash = hash_of_client(client_id.as_str());
-        // Every node delivers it by itself, and a client has one will at a time.
+        // All nodes derive the same message id without coordination. A client has only one will at a time.
         let id = client_hash.max(1);
         if !for_all {
             self.delivery.deliver(message, None, &NodeDelivery { id, ..NodeDelivery::plain() }, &mut Slow::default());

@@ -1,4 +1,5 @@
-//! The right to publish a will is checked at CONNECT, and again by each node that delivers the will when it is due.
+//! Checks the permission to publish a will. It is checked at CONNECT, and again by each node that delivers the due
+//! will.
 
 use crate::{client_session::SessionIdentity, metrics::DropReason, permissions::Permissions, wills::Wills};
 use rollcall_cluster::{DecidedBy, OwnRules};
@@ -8,18 +9,19 @@ use rollcall_types::{ClientId, Message, Will};
 use serde::{Deserialize, Serialize};
 use std::{net::IpAddr, sync::Arc};
 
-/// Stored with a will.
+/// The identity that is stored with a will, so that its permission can be checked again.
 #[derive(Serialize, Deserialize)]
 struct WillOwner<'a> {
-    /// Of the rules that allowed the will at CONNECT.
+    /// The version of the access rules that allowed the will at CONNECT.
     access_version: u64,
     username: &'a str,
-    /// See [`SessionIdentity::to_bytes`].
+    /// The output of [`SessionIdentity::to_bytes`].
     identity: &'a [u8],
 }
 
 impl Wills {
-    /// The will of an authorized CONNECT, with what is needed to check it again.
+    /// Adds the owner's identity to the will of an authorized CONNECT, so that the will can be checked again when it is
+    /// due.
     pub(crate) fn will_to_store(
         &self,
         mut will: Will,
@@ -31,7 +33,7 @@ impl Wills {
             return will;
         }
         let mut account = account.clone();
-        // A token's rules never change, so only their verdict on this will is stored.
+        // A token's rules never change, so only their decision on this will is stored.
         if account.own_rules.is_some() {
             let Message { topic, qos, retain, .. } = &will.message;
             let request = Asked { qos: *qos, retain: *retain, ..Asked::publish(client_id.as_str(), topic, source) };
@@ -48,15 +50,15 @@ impl Wills {
         will
     }
 
-    /// The message of a due will, unless its user was deleted or may no longer publish it. A will that was stored without
-    /// an owner is always published.
+    /// Returns the message of a due will, unless its user was deleted or may no longer publish it. A will that was
+    /// stored without an owner is always returned.
     #[must_use]
     pub fn authorized_will(&self, client_id: &ClientId, will: &Will) -> Option<Message> {
         let (message, owner) = split_will_owner(will);
         let is_revoked = owner.and_then(|owner| {
             let WillOwner { access_version, username, identity } = postcard::from_bytes(&owner).ok()?;
             let SessionIdentity { account, source } = SessionIdentity::from_bytes(username, identity)?;
-            // A node that lags must not judge by rules older than those that allowed the will.
+            // A lagging node must not apply rules that are older than those that allowed the will.
             let is_current = self.admission.access_version() >= access_version;
             let is_denied = is_current && !self.admission.may_publish(&account, client_id.as_str(), &message, source);
             Some(is_denied || self.admission.is_deleted(&account))
@@ -66,7 +68,7 @@ impl Wills {
 
     /// Counts a will that [`Wills::authorized_will`] rejected. One node calls it for each will.
     pub fn count_unauthorized_will(&self, client_id: &ClientId) {
-        tracing::debug!(%client_id, "a will is dropped because it is no longer authorized");
+        tracing::debug!(%client_id, "dropped a will that is no longer authorized");
         self.metrics.dropped(DropReason::NotAuthorized);
     }
 }

@@ -1,5 +1,5 @@
-//! Due wills that inbox groups may have yet to take from the feed. The client's next CONNECT waits for them, or its
-//! "online" could enter an inbox before the "offline" of its last connection.
+//! Tracks due wills that inbox groups may not have ingested from the feed yet. The client's next CONNECT waits for
+//! them. Otherwise its "online" message could enter an inbox before the "offline" will of its previous connection.
 
 use parking_lot::Mutex;
 use rollcall_contracts::InboxLog;
@@ -12,14 +12,14 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-/// Most wills that are remembered; the oldest go first.
+/// Maximum number of tracked wills. The oldest are evicted first.
 const WILLS_MAX: usize = 131_072;
-/// How long one is remembered. A group that has a quorum takes it much sooner.
+/// How long a will is tracked. A group that has a quorum ingests it much sooner.
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// Pause before a group is asked for its bookmark again.
+/// Delay between two queries for a group's feed offset.
 const ASK_PAUSE: Duration = Duration::from_millis(5);
 
-/// Where a will stands, and who wants it.
+/// A due will's position in the feed, and the inbox groups that have subscribers for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DueWill {
     pub(crate) partition: PartitionId,
@@ -28,10 +28,9 @@ pub(crate) struct DueWill {
     pub(crate) topic: Arc<str>,
 }
 
-/// The last answer of a group. Whoever holds the lock asks for all CONNECTs that wait.
+/// The last feed offset that a group reported. The lock holder queries the group on behalf of all waiting CONNECTs.
 type Bookmark = Arc<tokio::sync::Mutex<Option<FeedPosition>>>;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct UntakenWills {
     recent: Mutex<RecentWills>,
@@ -73,12 +72,12 @@ impl UntakenWills {
         self.recent.lock().note(client_id, will, Instant::now());
     }
 
-    /// The client's last will, if it was due lately.
+    /// Returns the client's latest will if it became due recently.
     pub(crate) fn of(&self, client_id: &ClientId) -> Option<DueWill> {
         self.recent.lock().of(client_id, Instant::now())
     }
 
-    /// Returns once its groups have taken the will. The caller bounds the wait.
+    /// Waits until all of the will's groups have ingested it. The caller sets the timeout.
     pub(crate) async fn taken(&self, log: &dyn InboxLog, will: DueWill) {
         for group in will.groups {
             let bookmark = Arc::clone(self.bookmarks.lock().entry((group, will.partition)).or_default());

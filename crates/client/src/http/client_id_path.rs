@@ -1,7 +1,7 @@
-//! A client id as one segment of a path.
+//! Encodes a client id as one URL path segment.
 
-/// Percent-encodes all but unreserved characters (RFC 3986, 2.3). Dots are encoded where the whole segment is `.` or
-/// `..`, since clients and proxies take those for steps in a tree.
+/// Percent-encodes all but unreserved characters (RFC 3986, 2.3). Dots are encoded if the whole segment is `.` or `..`,
+/// because clients and proxies would resolve it as a relative path.
 pub fn encode_segment(id: &str) -> String {
     let only_dots = id == "." || id == "..";
     let mut segment = String::with_capacity(id.len());

@@ -1,4 +1,4 @@
-//! One connection, one request under way: written whole, answered whole, buffers used again.
+//! An HTTP connection with one request in flight at a time. It reads each response completely and reuses its buffers.
 
 use super::response::{BodyEnd, Response, decode_chunks, parse_head};
 use std::{io, net::SocketAddr, pin::Pin, time::Instant};
@@ -8,33 +8,28 @@ use tokio::{
     time::{Sleep, sleep_until, timeout_at},
 };
 
-/// Longest response that is read, in bytes.
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
-/// What the buffer begins with, in bytes; a status answer needs about 300.
+/// The initial buffer size. A status response needs about 300 bytes.
 const BUFFER_BYTES: usize = 4 * 1024;
 
-/// Why there is no response. Whether the request was carried out is unknown, except where it was not sent.
+/// The reason why a request got no response. Unless the request was never sent, the server may have executed it.
 #[derive(Debug, thiserror::Error)]
 pub enum ExchangeError {
-    /// No connection came about, so the request was not sent.
+    /// Connecting failed, so the request was not sent.
     #[error("cannot connect: {0}")]
     Connect(io::Error),
-    /// The connection broke.
-    #[error("the connection broke: {0}")]
+    #[error("the connection failed: {0}")]
     Broken(io::Error),
-    /// The connection ended before the response was complete.
-    #[error("the connection ended before the answer was complete")]
+    #[error("the connection closed before the response was complete")]
     Closed,
-    /// The deadline passed.
-    #[error("no answer in time")]
+    #[error("timed out waiting for the response")]
     Timeout,
-    /// The response is no HTTP/1.x or too long.
-    #[error("the answer is not HTTP/1 or too long")]
+    #[error("the response is not HTTP/1.x or is too long")]
     Malformed,
 }
 
 impl ExchangeError {
-    /// A stable name, for counting.
+    /// Returns a stable name under which errors of this kind are counted.
     pub fn name(&self) -> &'static str {
         match self {
             ExchangeError::Connect(_) => "connect",
@@ -50,13 +45,14 @@ pub struct HttpConnection {
     stream: TcpStream,
     buffer: Vec<u8>,
     body: Vec<u8>,
-    /// Goes off at or before the deadline under way and is set anew only then: most requests touch no timer.
+    /// Fires at or before the current deadline and is reset only when it fires, so most requests need no timer
+    /// operation.
     alarm: Pin<Box<Sleep>>,
     usable: bool,
 }
 
 impl HttpConnection {
-    /// Connects, until the deadline.
+    /// Connects, or fails at the deadline.
     pub async fn open(address: SocketAddr, deadline: Instant) -> Result<HttpConnection, ExchangeError> {
         let stream = timeout_at(deadline.into(), TcpStream::connect(address))
             .await
@@ -72,14 +68,16 @@ impl HttpConnection {
         })
     }
 
-    /// Whether another request may be sent: not after an error, nor where the server said otherwise.
+    /// Returns true if another request may be sent: no error has occurred and the server allows keep-alive.
     pub fn is_usable(&self) -> bool {
         self.usable
     }
 
-    /// Sends a complete request and reads the response, until the deadline. Deadlines of one connection only grow.
+    /// Sends a complete request and reads the response, or fails at the deadline. A deadline must not be earlier than
+    /// the previous one on this connection.
     pub async fn exchange(&mut self, request: &[u8], deadline: Instant) -> Result<Response<'_>, ExchangeError> {
-        // Unusable until the response is complete, so that an error or a dropped future leaves it so.
+        // Mark the connection unusable until the response is complete, so that an error or a dropped future leaves it
+        // unusable.
         let was_usable = std::mem::replace(&mut self.usable, false);
         if !was_usable {
             return Err(ExchangeError::Closed);
@@ -135,7 +133,7 @@ impl HttpConnection {
     }
 
     async fn send(&mut self, request: &[u8], deadline: Instant) -> Result<(), ExchangeError> {
-        // Nearly always the kernel takes all of it at once.
+        // The kernel almost always accepts the whole request in one write.
         let sent = match self.stream.try_write(request) {
             Ok(sent) => sent,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
@@ -150,7 +148,7 @@ impl HttpConnection {
             .map_err(ExchangeError::Broken)
     }
 
-    /// Reads what has come behind the first `filled` bytes; 0 is the end of the connection.
+    /// Reads into the buffer after the first `filled` bytes. Returns the number of bytes read, or 0 at EOF.
     async fn receive(&mut self, filled: usize, deadline: Instant) -> Result<usize, ExchangeError> {
         if filled == self.buffer.len() {
             if filled >= RESPONSE_BYTES_MAX {

@@ -1,6 +1,7 @@
-//! A small HTTP/1.1 client for plain connections: cheap enough to measure servers with, and enough for the demo.
+//! A minimal plaintext HTTP/1.1 client for benchmarks and the demo.
 //!
-//! Not here: TLS, redirects, cookies, proxies. Whoever needs those (`rollcall status`) uses a whole client.
+//! It does not support TLS, redirects, cookies or proxies. Commands such as `rollcall status` use a full client
+//! instead.
 
 mod authorization;
 mod client_id_path;

@@ -1,53 +1,50 @@
-//! HTTP/1.x responses as bytes: just enough parsing to know the status, where the body is and whether the connection
-//! can be used again (RFC 9112).
+//! A minimal HTTP/1.x response parser (RFC 9112). It finds the status and the body, and determines whether the
+//! connection can be reused.
 
-/// A complete response; borrows the connection's buffers.
+/// A complete response that borrows the connection's buffers.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Response<'a> {
-    /// Status code.
     pub status: u16,
-    /// Status line and header lines.
+    /// The status line and the header lines.
     pub head: &'a [u8],
-    /// Decoded body.
+    /// The body, with any chunked encoding removed.
     pub body: &'a [u8],
 }
 
 impl Response<'_> {
-    /// The value of the first header of this name, trimmed; `None` where it is absent or not text.
+    /// Returns the trimmed value of the first header with this name, or `None` if it is absent or not UTF-8.
     pub fn header(&self, name: &str) -> Option<&str> {
         header(self.head, name.as_bytes()).and_then(|value| std::str::from_utf8(value).ok())
     }
 }
 
-/// The response is not HTTP/1.x as a client can read it.
+/// The response is not valid HTTP/1.x.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
-/// How the body's end is found.
+/// How the end of the response body is determined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyEnd {
-    /// So many bytes behind the head.
+    /// The body has this many bytes.
     Length(usize),
-    /// In chunks.
+    /// The body uses chunked transfer encoding.
     Chunked,
-    /// At the end of the connection.
+    /// The body ends when the connection closes.
     Close,
 }
 
-/// What the head says.
+/// The parsed status line and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// Status code.
     pub status: u16,
-    /// Length of the head with its empty line, in bytes.
+    /// The length of the head in bytes, including the empty line that ends it.
     pub bytes: usize,
-    /// How the body ends.
     pub body: BodyEnd,
     /// Whether another request may follow on this connection.
     pub keep_alive: bool,
 }
 
-/// Parses the head once it is complete. `searched` bytes are known to hold no end.
+/// Parses the head, or returns `None` if it is incomplete. The first `searched` bytes are known not to contain its end.
 pub fn parse_head(bytes: &[u8], searched: usize) -> Result<Option<Head>, Malformed> {
     let from = searched.saturating_sub(3);
     let Some(end) = bytes.get(from..).and_then(|tail| find(tail, b"\r\n\r\n")).map(|at| from + at + 4) else {
@@ -83,7 +80,8 @@ pub fn parse_head(bytes: &[u8], searched: usize) -> Result<Option<Head>, Malform
     Ok(Some(Head { status, bytes: end, body, keep_alive: keep_alive && body != BodyEnd::Close }))
 }
 
-/// Decodes a chunked body into `body` once it is complete; returns its encoded length. Trailers are skipped.
+/// Decodes a chunked body into `body` and returns its encoded length, or `None` if it is incomplete. Trailers are
+/// skipped.
 pub fn decode_chunks(bytes: &[u8], body: &mut Vec<u8>) -> Result<Option<usize>, Malformed> {
     body.clear();
     let mut at = 0;
@@ -94,7 +92,7 @@ pub fn decode_chunks(bytes: &[u8], body: &mut Vec<u8>) -> Result<Option<usize>, 
         let size = usize::from_str_radix(size, 16).map_err(|_| Malformed)?;
         at += line + 2;
         if size == 0 {
-            // The last chunk, then trailer lines, then an empty line.
+            // The last chunk is followed by optional trailer lines and an empty line.
             loop {
                 let Some(line) = bytes.get(at..).and_then(|rest| find(rest, b"\r\n")) else { return Ok(None) };
                 at += line + 2;

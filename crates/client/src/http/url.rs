@@ -1,27 +1,26 @@
-//! The address of a plain HTTP server.
+//! Parses and resolves the URL of a plaintext HTTP server.
 
 use std::net::SocketAddr;
 
-/// `http://host[:port][/base]`.
+/// A URL of the form `http://host[:port][/base]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlainUrl {
-    /// Host and port as they go into the Host header.
+    /// The host and port for the `Host` header.
     pub authority: String,
-    /// Host name, or address without brackets.
+    /// The host name or IP address, without brackets.
     pub host: String,
-    /// Port.
     pub port: u16,
-    /// What goes before every path; no slash at its end.
+    /// The prefix of every request path, without a trailing slash.
     pub base: String,
 }
 
 impl PlainUrl {
-    /// Parses a URL; only `http` is understood.
+    /// Parses a URL. Only the `http` scheme is supported.
     pub fn parse(url: &str) -> Result<PlainUrl, String> {
-        let wrong = |why: &str| format!("{url:?} is not a URL to measure: {why}");
+        let wrong = |why: &str| format!("cannot benchmark the URL {url:?}: {why}");
         let rest = match url.split_once("://") {
             Some(("http", rest)) => rest,
-            Some((scheme, _)) => return Err(wrong(&format!("only http is spoken here, not {scheme}"))),
+            Some((scheme, _)) => return Err(wrong(&format!("only http is supported, not {scheme}"))),
             None => return Err(wrong("it must begin with http://")),
         };
         let (authority, base) = match rest.find('/') {
@@ -29,7 +28,7 @@ impl PlainUrl {
             None => (rest, ""),
         };
         if authority.contains('@') || base.contains(['?', '#']) {
-            return Err(wrong("it must be host, port and path only"));
+            return Err(wrong("it must consist of host, port and path only"));
         }
         let (host, port) = match authority.strip_prefix('[') {
             Some(v6) => {
@@ -42,11 +41,11 @@ impl PlainUrl {
             },
         };
         let port = match port {
-            Some(port) => port.parse().map_err(|_| wrong("its port is not a port"))?,
+            Some(port) => port.parse().map_err(|_| wrong("its port is invalid"))?,
             None => 80,
         };
         if host.is_empty() || authority.contains(char::is_whitespace) {
-            return Err(wrong("it names no host"));
+            return Err(wrong("it has no valid host"));
         }
         Ok(PlainUrl {
             authority: authority.to_owned(),
@@ -56,7 +55,7 @@ impl PlainUrl {
         })
     }
 
-    /// The first address of the host.
+    /// Resolves the host and returns its first address.
     pub async fn resolve(&self) -> Result<SocketAddr, String> {
         let named = format!("{}:{}", self.host, self.port);
         let mut found = tokio::net::lookup_host((self.host.as_str(), self.port))
@@ -85,10 +84,10 @@ mod tests {
     #[test]
     fn what_is_not_plain_http_is_refused_with_a_sentence() {
         for (url, why) in [
-            ("https://a", "only http is spoken here"),
+            ("https://a", "only http is supported"),
             ("a:8080", "must begin with http://"),
-            ("http://", "names no host"),
-            ("http://a:port", "not a port"),
+            ("http://", "has no valid host"),
+            ("http://a:port", "port is invalid"),
             ("http://u:p@a", "host, port and path only"),
             ("http://[::1", "not closed"),
         ] {

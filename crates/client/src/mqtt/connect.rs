@@ -1,51 +1,44 @@
-//! CONNECT, with every field open to be set wrongly.
+//! Builds CONNECT packets. Every field can be set to an invalid value for tests.
 
 use super::packet::{Version, packet, property_list, text};
 
-/// A will of a CONNECT.
+/// The will message of a CONNECT packet.
 #[derive(Clone, Debug)]
 pub struct Will {
-    /// Topic.
     pub topic: Vec<u8>,
-    /// Payload.
     pub payload: Vec<u8>,
-    /// Quality of service, 3 included.
+    /// The QoS level. The invalid value 3 is allowed.
     pub qos: u8,
-    /// Retained.
     pub retain: bool,
-    /// Properties without their length.
+    /// The encoded properties, without the length prefix.
     pub properties: Vec<u8>,
 }
 
-/// A CONNECT.
+/// A CONNECT packet.
 #[derive(Clone, Debug)]
 pub struct Connect {
-    /// The form of the packet. Name and level do not follow a later change.
+    /// Determines the packet layout. Changing it later does not update `name` and `level`.
     pub version: Version,
-    /// Protocol name.
+    /// The protocol name.
     pub name: Vec<u8>,
-    /// Protocol level.
+    /// The protocol level.
     pub level: u8,
-    /// Clean session or clean start.
+    /// The Clean Session flag (Clean Start in MQTT 5).
     pub clean: bool,
-    /// Keep-alive in seconds.
     pub keep_alive_s: u16,
-    /// Client id.
+    /// The client id.
     pub id: Vec<u8>,
-    /// Will.
     pub will: Option<Will>,
-    /// User name.
     pub username: Option<Vec<u8>>,
-    /// Password.
     pub password: Option<Vec<u8>>,
-    /// Properties without their length.
+    /// The encoded properties, without the length prefix.
     pub properties: Vec<u8>,
-    /// Flags turned round at the end.
+    /// Bits to invert in the connect flags byte, to produce invalid packets.
     pub wrong_flags: u8,
 }
 
 impl Connect {
-    /// A clean connection without an account.
+    /// Creates a CONNECT with a clean session and no credentials.
     #[must_use]
     pub fn new(version: Version, id: &str) -> Self {
         let (name, level) = match version {
@@ -68,31 +61,28 @@ impl Connect {
         }
     }
 
-    /// The same with an account. A password is only sent with a user name (MQTT-3.1.2-22).
+    /// Sets the credentials. The password is sent only together with a user name (MQTT-3.1.2-22).
     #[must_use]
     pub fn account(self, username: Option<&str>, password: Option<&str>) -> Self {
         Connect { username: username.map(Into::into), password: username.and(password).map(Into::into), ..self }
     }
 
-    /// The same with another password.
     #[must_use]
     pub fn password(self, password: &str) -> Self {
         Connect { password: Some(password.into()), ..self }
     }
 
-    /// The same with another keep-alive.
     #[must_use]
     pub fn keep_alive(self, keep_alive_s: u16) -> Self {
         Connect { keep_alive_s, ..self }
     }
 
-    /// The client id as text.
     #[must_use]
     pub fn client_id(&self) -> String {
         String::from_utf8_lossy(&self.id).into_owned()
     }
 
-    /// The same with a session that outlives its connection.
+    /// Sets the clean flag and, in MQTT 5, a Session Expiry Interval, so that the session can outlive the connection.
     #[must_use]
     pub fn lasting(mut self, clean: bool) -> Self {
         self.clean = clean;
@@ -103,7 +93,6 @@ impl Connect {
         self
     }
 
-    /// The same with a will.
     #[must_use]
     pub fn will(mut self, topic: &str, payload: &str, qos: u8, retain: bool) -> Self {
         let (topic, payload) = (topic.as_bytes().to_vec(), payload.as_bytes().to_vec());
@@ -111,21 +100,21 @@ impl Connect {
         self
     }
 
-    /// The same with these properties of its will.
+    /// Appends encoded properties to the will, if there is one.
     #[must_use]
     pub fn will_properties(mut self, properties: &[u8]) -> Self {
         self.will.iter_mut().for_each(|will| will.properties.extend(properties));
         self
     }
 
-    /// The same with more properties.
+    /// Appends encoded properties.
     #[must_use]
     pub fn with(mut self, properties: &[u8]) -> Self {
         self.properties.extend(properties);
         self
     }
 
-    /// The packet.
+    /// Encodes the packet.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
         let will_flags = self.will.as_ref().map_or(0, |will| 0b100 | will.qos << 3 | u8::from(will.retain) << 5);

@@ -1,4 +1,4 @@
-//! A device: connected, kept alive, and gone when it wants or when it is sent away.
+//! A lightweight MQTT connection that connects, sends keep-alive pings and disconnects.
 
 use super::{
     connect::Connect,
@@ -16,37 +16,34 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval_at, timeout, timeout_at},
 };
 
-/// How long a farewell may take: the other side may be gone already.
+/// The time limit for sending DISCONNECT and waiting for the broker to close. The broker may be down already.
 const FAREWELL: Duration = Duration::from_secs(1);
-/// Longest CONNACK of MQTT 5 that is read, in bytes: it may say in words why it refuses.
+/// The size limit for an MQTT 5 CONNACK, which may include a Reason String.
 const CONNACK_BYTES_MAX: usize = 16 * 1024;
 
-/// Why a device is not connected.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// No TCP connection.
-    #[error("no TCP connection: {0}")]
+    #[error("TCP connection failed: {0}")]
     Tcp(io::Error),
-    /// CONNACK with this return code (MQTT 3.1.1, 3.2.2.3) or reason code (MQTT 5, 3.2.2.2).
+    /// The broker rejected the connection with this return code (MQTT 3.1.1, 3.2.2.3) or reason code (MQTT 5, 3.2.2.2).
     #[error("refused with CONNACK code {0}")]
     Refused(u8),
-    /// The connection ended before a CONNACK.
     #[error("closed before a CONNACK")]
     Closed,
-    /// Neither in time.
-    #[error("no CONNACK in time")]
+    /// The TCP connection or the CONNACK did not arrive before the deadline.
+    #[error("timed out waiting for CONNACK")]
     Timeout,
-    /// What came is no CONNACK.
-    #[error("the answer is no CONNACK")]
+    #[error("the response is not a CONNACK")]
     Malformed,
-    /// The client id, user name or password is longer than MQTT can say.
+    /// The client id, user name or password exceeds MQTT's length limit.
     #[error("a field is longer than 65535 bytes")]
     TooLong,
 }
 
 impl ConnectError {
-    /// Whether the same may succeed a little later: nobody answered, or the broker said that it cannot now. Of the codes that
-    /// is 3 (MQTT 3.1.1), and in MQTT 5 server unavailable, server busy, quota exceeded and connection rate exceeded.
+    /// Returns true if a retry may succeed: the broker did not respond, or it reported a temporary condition. The
+    /// temporary codes are 3 in MQTT 3.1.1, and Server unavailable, Server busy, Quota exceeded and Connection rate
+    /// exceeded in MQTT 5.
     pub fn may_pass(&self) -> bool {
         match self {
             ConnectError::Tcp(_) | ConnectError::Closed | ConnectError::Timeout => true,
@@ -55,7 +52,7 @@ impl ConnectError {
         }
     }
 
-    /// A stable name, for counting.
+    /// Returns a stable name under which errors of this kind are counted.
     pub fn name(&self) -> String {
         match self {
             ConnectError::Tcp(error) => {
@@ -70,7 +67,7 @@ impl ConnectError {
     }
 }
 
-/// A connection whose CONNACK said yes.
+/// A connection that the broker has accepted.
 #[derive(Debug)]
 pub struct MqttConnection {
     stream: TcpStream,
@@ -78,7 +75,8 @@ pub struct MqttConnection {
 }
 
 impl MqttConnection {
-    /// Connects from `source`, or from wherever the system likes, until the deadline.
+    /// Connects and waits for the CONNACK, or fails at the deadline. Binds to the local address `source` if one is
+    /// given.
     pub async fn open(
         target: SocketAddr,
         source: Option<IpAddr>,
@@ -96,14 +94,13 @@ impl MqttConnection {
         Ok(MqttConnection { stream, keep_alive: Duration::from_secs(connect.keep_alive_s.into()) })
     }
 
-    /// The connection itself, for those who speak more than this module does. It is open, and nothing was read beyond the
-    /// CONNACK.
+    /// Returns the open TCP stream, for callers that exchange further packets. Nothing after the CONNACK has been read.
     pub fn into_stream(self) -> TcpStream {
         self.stream
     }
 
-    /// Holds the connection, answering nothing but sending its pings in time, until it is told to leave (then with a
-    /// DISCONNECT, and the result is true) or the other side ends it (false).
+    /// Keeps the connection alive with pings and ignores incoming packets. When `leave` completes, sends DISCONNECT and
+    /// returns true. Returns false if the broker closes the connection first.
     pub async fn hold(mut self, leave: impl Future<Output = ()>) -> bool {
         let stayed = self.stay(leave).await;
         if stayed {
@@ -112,10 +109,11 @@ impl MqttConnection {
         stayed
     }
 
-    /// The same without the DISCONNECT: it is still connected where the result is true.
+    /// Like [`Self::hold`], but sends no DISCONNECT. The connection is still open if the result is true.
     pub async fn stay(&mut self, until: impl Future<Output = ()>) -> bool {
         let mut ignored = [0_u8; 512];
-        // Three quarters of the keep-alive, so that a late ping is still in time; an hour stands for never.
+        // Ping after three quarters of the keep-alive, so that a delayed ping still arrives in time. With a keep-alive
+        // of zero, the interval is an unused placeholder.
         let every = match self.keep_alive {
             Duration::ZERO => Duration::from_secs(3_600),
             keep_alive => keep_alive * 3 / 4,
@@ -138,13 +136,13 @@ impl MqttConnection {
         }
     }
 
-    /// Ends as a device does that lost its power or its network: with a reset (RST), and no word.
+    /// Closes the connection with a TCP reset and no DISCONNECT, to simulate a device that loses power or network.
     pub fn reset(self) -> io::Result<()> {
         self.stream.set_zero_linger()
     }
 
-    /// DISCONNECT, then the end of the stream; waits a little for the other side's end, so that the packet is not lost
-    /// to a reset.
+    /// Sends DISCONNECT and shuts down the stream. Waits briefly for the broker to close, so that a TCP reset does not
+    /// discard the packet.
     pub async fn leave(mut self) {
         let farewell = async {
             self.stream.write_all(&DISCONNECT).await?;
@@ -153,7 +151,7 @@ impl MqttConnection {
             while self.stream.read(&mut ignored).await? > 0 {}
             Ok::<(), io::Error>(())
         };
-        // The other side may have gone first; there is nothing left to do about it.
+        // The broker may have closed the connection first, which needs no handling.
         let _ = timeout(FAREWELL, farewell).await;
     }
 }
@@ -186,7 +184,7 @@ async fn handshake(
     }
 }
 
-/// Reads a CONNACK of MQTT 5 with all its properties, and no more; `None` where it is none.
+/// Reads exactly one MQTT 5 CONNACK and returns its reason code, or `None` if the packet is not a valid CONNACK.
 async fn connack_code_of_v5(stream: &mut TcpStream) -> io::Result<Option<u8>> {
     if stream.read_u8().await? != 0x20 {
         return Ok(None);

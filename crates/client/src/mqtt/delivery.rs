@@ -1,29 +1,24 @@
-//! A message as a subscriber gets it, and the acknowledgements that it asks for.
+//! Decodes the messages that a subscriber receives and builds their acknowledgements.
 
 use super::{
     packet::{Packet, Version, acknowledge, kind},
     publish::Publish,
 };
 
-/// A PUBLISH as it came.
+/// A received PUBLISH packet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivered {
-    /// Topic name.
     pub topic: String,
-    /// Payload.
     pub payload: Vec<u8>,
-    /// QoS.
     pub qos: u8,
-    /// DUP.
     pub dup: bool,
-    /// RETAIN.
     pub retain: bool,
-    /// Packet identifier, with QoS 1 and 2.
+    /// Present at QoS 1 and 2.
     pub packet_id: Option<u16>,
 }
 
 impl Packet {
-    /// A PUBLISH of any QoS.
+    /// Decodes a PUBLISH of any QoS. Returns `None` for other packets.
     #[must_use]
     pub fn delivered(&self, version: Version) -> Option<Delivered> {
         if self.kind() != kind::PUBLISH {
@@ -40,13 +35,13 @@ impl Packet {
         })
     }
 
-    /// Topic and payload of a PUBLISH.
+    /// Returns the topic and payload of a PUBLISH.
     #[must_use]
     pub fn publish(&self, version: Version) -> Option<(String, Vec<u8>)> {
         self.delivered(version).map(|message| (message.topic, message.payload))
     }
 
-    /// The packet identifier of an acknowledgement, and its reason code, 0 where none is said.
+    /// Returns the packet identifier and reason code of an acknowledgement. An omitted reason code is 0.
     #[must_use]
     pub fn acknowledgement(&self) -> Option<(u16, u8)> {
         if !(kind::PUBACK..=kind::PUBCOMP).contains(&self.kind()) {
@@ -56,7 +51,7 @@ impl Packet {
         Some((id, self.body.get(2).copied().unwrap_or(0)))
     }
 
-    /// The packet that the other side of the handshake owes for this one (MQTT 5.0, 4.3).
+    /// Returns the packet that the receiver must send in response to this one in the QoS 1 or 2 flow (MQTT 5.0, 4.3).
     #[must_use]
     pub fn answer(&self, version: Version) -> Option<Vec<u8>> {
         let (first, id) = match self.kind() {

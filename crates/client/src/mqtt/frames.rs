@@ -1,4 +1,5 @@
-//! The packets of a load generator (MQTT 3.1.1): appended to one buffer and read in place, without an allocation for each.
+//! MQTT 3.1.1 packets for load generators. They are appended to one buffer and parsed in place, without an allocation
+//! per packet.
 
 use super::packet::{
     kind::{PUBLISH, PUBREL},
@@ -7,9 +8,9 @@ use super::packet::{
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// Room that is read into at a time.
+/// The buffer capacity that is reserved before each read.
 const READ_BYTES: usize = 64 * 1024;
-/// Most bytes of a packet's remaining length (2.2.3).
+/// The maximum size of the Remaining Length field (2.2.3).
 const LENGTH_BYTES_MAX: usize = 4;
 
 /// Appends a PUBLISH (3.3). The packet id is left out at QoS 0.
@@ -25,30 +26,30 @@ pub fn publish(into: &mut Vec<u8>, topic: &str, qos: u8, packet_id: u16, payload
     into.extend_from_slice(payload);
 }
 
-/// Appends an acknowledgement of that type (3.4 to 3.7).
+/// Appends an acknowledgement of type `kind` (3.4 to 3.7).
 pub fn acknowledge(into: &mut Vec<u8>, kind: u8, packet_id: u16) {
     let flags = if kind == PUBREL { 2 } else { 0 };
     into.extend_from_slice(&[kind << 4 | flags, 2]);
     into.extend_from_slice(&packet_id.to_be_bytes());
 }
 
-/// One packet: its type, its flags, and what follows its length.
+/// One packet, borrowed from the read buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame<'a> {
-    /// The type.
+    /// The packet type.
     pub kind: u8,
     flags: u8,
-    /// What follows the length.
+    /// The bytes after the Remaining Length field.
     pub body: &'a [u8],
 }
 
 impl<'a> Frame<'a> {
-    /// Packet id of an acknowledgement.
+    /// Returns the packet id of an acknowledgement.
     pub fn id(&self) -> u16 {
         self.body.first_chunk().map_or(0, |bytes| u16::from_be_bytes(*bytes))
     }
 
-    /// QoS, packet id and payload of a PUBLISH.
+    /// Returns the QoS, packet id and payload of a PUBLISH.
     pub fn message(&self) -> Option<(u8, u16, &'a [u8])> {
         let (topic_bytes, rest) = self.body.split_first_chunk()?;
         let rest = rest.get(usize::from(u16::from_be_bytes(*topic_bytes))..)?;
@@ -59,7 +60,7 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// What has arrived and is not cut into packets yet.
+/// A buffer of received bytes that have not been split into packets yet.
 #[derive(Debug, Default)]
 pub struct Frames {
     bytes: Vec<u8>,
@@ -67,10 +68,7 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// Reads once.
-    ///
-    /// # Errors
-    /// When the connection fails or ends.
+    /// Reads once from the stream into the buffer. EOF is an error.
     pub async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
         self.bytes.drain(..self.start);
         self.start = 0;
@@ -81,10 +79,7 @@ impl Frames {
         }
     }
 
-    /// The next packet, if all of it is there.
-    ///
-    /// # Errors
-    /// When a length is longer than a length can be.
+    /// Returns the next packet if it is complete. Fails if the Remaining Length field is longer than four bytes.
     pub fn next_frame(&mut self) -> io::Result<Option<Frame<'_>>> {
         let waiting = &self.bytes[self.start..];
         let Some((first, rest)) = waiting.split_first() else { return Ok(None) };

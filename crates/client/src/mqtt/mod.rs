@@ -1,4 +1,5 @@
-//! MQTT 3.1, 3.1.1 and 5.0: packets as bytes, valid or malformed, and a device that is cheap enough to open thousands of.
+//! An MQTT 3.1, 3.1.1 and 5.0 client: encoders for valid and malformed packets, and a connection that is cheap enough
+//! to open by the thousands.
 
 mod connect;
 mod connection;

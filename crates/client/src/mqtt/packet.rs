@@ -1,64 +1,47 @@
-//! Control packets as bytes, valid or malformed: nothing is checked here.
+//! Encodes and decodes MQTT control packets without validation, so that tests can build malformed ones.
 
 /// The protocol version of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Version {
-    /// MQTT 3.1.
     V31,
-    /// MQTT 3.1.1.
     V311,
-    /// MQTT 5.0.
     V5,
 }
 
-/// Types of control packets, as the upper half of the first byte.
+/// The control packet types, as stored in the upper four bits of the first byte.
 pub mod kind {
-    /// CONNECT.
     pub const CONNECT: u8 = 1;
-    /// CONNACK.
     pub const CONNACK: u8 = 2;
-    /// PUBLISH.
     pub const PUBLISH: u8 = 3;
-    /// PUBACK.
     pub const PUBACK: u8 = 4;
-    /// PUBREC.
     pub const PUBREC: u8 = 5;
-    /// PUBREL.
     pub const PUBREL: u8 = 6;
-    /// PUBCOMP.
     pub const PUBCOMP: u8 = 7;
-    /// SUBSCRIBE.
     pub const SUBSCRIBE: u8 = 8;
-    /// SUBACK.
     pub const SUBACK: u8 = 9;
-    /// UNSUBSCRIBE.
     pub const UNSUBSCRIBE: u8 = 10;
-    /// UNSUBACK.
     pub const UNSUBACK: u8 = 11;
-    /// PINGRESP.
     pub const PINGRESP: u8 = 13;
-    /// DISCONNECT.
     pub const DISCONNECT: u8 = 14;
-    /// AUTH.
     pub const AUTH: u8 = 15;
 }
 
-/// PINGREQ.
+/// An encoded PINGREQ packet.
 pub const PINGREQ: [u8; 2] = [0xC0, 0];
-/// DISCONNECT, normal.
+/// An encoded DISCONNECT packet for a normal disconnection.
 pub const DISCONNECT: [u8; 2] = [0xE0, 0];
 
-/// One packet as it came.
+/// A received packet whose body is not decoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Packet {
-    /// Type and flags.
+    /// The first byte: packet type and flags.
     pub first: u8,
-    /// Everything after the remaining length.
+    /// The bytes after the Remaining Length field.
     pub body: Vec<u8>,
 }
 
 impl Packet {
-    /// Takes the first packet out of what has arrived, if all of it is there.
+    /// Removes the first packet from the buffer and returns it, if it is complete.
     pub fn take(unread: &mut Vec<u8>) -> Option<Packet> {
         let (length, used) = read_variable(unread.get(1..)?)?;
         let packet = Packet { first: unread[0], body: unread.get(1 + used..1 + used + length)?.to_vec() };
@@ -66,33 +49,33 @@ impl Packet {
         Some(packet)
     }
 
-    /// The type, one of [`kind`].
+    /// Returns the packet type, one of the constants in [`kind`].
     #[must_use]
     pub fn kind(&self) -> u8 {
         self.first >> 4
     }
 
-    /// The packet identifier at the beginning of most packets.
+    /// Returns the first two bytes of the body, which are the packet identifier in most packets.
     #[must_use]
     pub fn id(&self) -> u16 {
         u16::from_be_bytes([self.body.first().copied().unwrap_or(0), self.body.get(1).copied().unwrap_or(0)])
     }
 }
 
-/// A string or binary data: two bytes of length, then the bytes as they are. What is too long is cut.
+/// Encodes a string or binary data with a two-byte length prefix. Truncates it to 65,535 bytes.
 #[must_use]
 pub fn text(bytes: &[u8]) -> Vec<u8> {
     let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
     [&length.to_be_bytes(), &bytes[..usize::from(length)]].concat()
 }
 
-/// First byte, remaining length, body.
+/// Encodes a packet from its first byte and its body, and inserts the Remaining Length.
 #[must_use]
 pub fn packet(first: u8, body: &[u8]) -> Vec<u8> {
     [&[first], variable(body.len()).as_slice(), body].concat()
 }
 
-/// A number in seven bits a byte, the lowest first.
+/// Encodes a Variable Byte Integer: seven bits per byte, least significant first.
 #[must_use]
 pub fn variable(number: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -111,7 +94,7 @@ pub(super) fn push_variable(bytes: &mut Vec<u8>, mut number: usize) {
     }
 }
 
-/// Reads such a number; with how many bytes it took.
+/// Decodes a Variable Byte Integer and returns its value and its encoded length.
 #[must_use]
 pub fn read_variable(bytes: &[u8]) -> Option<(usize, usize)> {
     let mut value = 0;
@@ -124,13 +107,13 @@ pub fn read_variable(bytes: &[u8]) -> Option<(usize, usize)> {
     None
 }
 
-/// The property list of MQTT 5 with its length; nothing in older versions.
+/// Returns the properties with their length prefix in MQTT 5, and no bytes in older versions.
 #[must_use]
 pub fn property_list(version: Version, properties: &[u8]) -> Vec<u8> {
     if version == Version::V5 { [variable(properties.len()).as_slice(), properties].concat() } else { Vec::new() }
 }
 
-/// A SUBSCRIBE with this identifier; each filter with its options.
+/// Encodes a SUBSCRIBE packet. Each filter is paired with its subscription options byte.
 #[must_use]
 pub fn subscribe(version: Version, id: u16, filters: &[(&str, u8)]) -> Vec<u8> {
     let mut body = id.to_be_bytes().to_vec();
@@ -142,7 +125,7 @@ pub fn subscribe(version: Version, id: u16, filters: &[(&str, u8)]) -> Vec<u8> {
     packet(0x82, &body)
 }
 
-/// An UNSUBSCRIBE with this identifier.
+/// Encodes an UNSUBSCRIBE packet.
 #[must_use]
 pub fn unsubscribe(version: Version, id: u16, filters: &[&str]) -> Vec<u8> {
     let mut body = id.to_be_bytes().to_vec();
@@ -151,7 +134,7 @@ pub fn unsubscribe(version: Version, id: u16, filters: &[&str]) -> Vec<u8> {
     packet(0xA2, &body)
 }
 
-/// PUBACK, PUBREC, PUBREL or PUBCOMP of this identifier, by its first byte.
+/// Encodes a PUBACK, PUBREC, PUBREL or PUBCOMP packet, selected by its first byte.
 #[must_use]
 pub fn acknowledge(first: u8, id: u16) -> Vec<u8> {
     packet(first, &id.to_be_bytes())

@@ -1,4 +1,4 @@
-//! Properties of MQTT 5: looked up in a list, and put into a packet in place of its own.
+//! Looks up MQTT 5 properties in an encoded list, and replaces a packet's properties.
 
 use super::packet::{Packet, kind, read_variable, variable};
 
@@ -41,7 +41,7 @@ pub const USER: u8 = 0x26;
 /// Maximum Packet Size.
 pub const PACKET_MAXIMUM: u8 = 0x27;
 
-/// What each property with this identifier says, in order: numbers and texts as they are written.
+/// Returns the encoded value of each property with this identifier, in order.
 #[must_use]
 pub fn values(mut list: &[u8], wanted: u8) -> Vec<&[u8]> {
     let mut found = Vec::new();
@@ -55,14 +55,15 @@ pub fn values(mut list: &[u8], wanted: u8) -> Vec<&[u8]> {
     found
 }
 
-/// The first property with this identifier as a number; not for Subscription Identifiers.
+/// Returns the first property with this identifier as a number. Does not work for Subscription Identifiers, which have
+/// a variable length.
 #[must_use]
 pub fn number(list: &[u8], wanted: u8) -> Option<u32> {
     let values = values(list, wanted);
     values.first().map(|value| value.iter().fold(0, |number, byte| number << 8 | u32::from(*byte)))
 }
 
-/// A property of four bytes, such as an interval in seconds.
+/// Encodes a four-byte property, such as an interval in seconds.
 #[must_use]
 pub fn interval(identifier: u8, seconds: u32) -> Vec<u8> {
     [&[identifier][..], &seconds.to_be_bytes()].concat()
@@ -83,7 +84,7 @@ fn size(identifier: u8, rest: &[u8]) -> Option<usize> {
     }
 }
 
-/// The list of a packet; empty where there is none.
+/// Returns a packet's encoded property list, which is empty if the packet has none.
 #[must_use]
 pub fn of(packet: &Packet) -> &[u8] {
     let listed = || {
@@ -94,7 +95,7 @@ pub fn of(packet: &Packet) -> &[u8] {
     listed().unwrap_or_default()
 }
 
-/// Puts this list in place of the packet's own. A reason code that was left out is written as 0.
+/// Replaces the packet's property list. An omitted reason code is written as 0.
 pub fn put(packet: &mut Packet, list: &[u8]) {
     let Some(place) = place(packet) else { return };
     if packet.body.len() < place {
@@ -105,10 +106,10 @@ pub fn put(packet: &mut Packet, list: &[u8]) {
     packet.body.splice(place..end, [variable(list.len()).as_slice(), list].concat());
 }
 
-/// How many bytes of the body are in front of the list.
+/// Returns the offset of the property list in the packet's body.
 fn place(packet: &Packet) -> Option<usize> {
     Some(match packet.kind() {
-        // Behind the name of four letters, the level, the flags and the keep-alive.
+        // The list follows the protocol name "MQTT", the level, the flags and the keep-alive.
         kind::CONNECT => 10,
         kind::CONNACK | kind::SUBSCRIBE | kind::SUBACK | kind::UNSUBSCRIBE | kind::UNSUBACK => 2,
         kind::PUBLISH => 2 + usize::from(packet.id()) + if packet.first & 0x06 == 0 { 0 } else { 2 },

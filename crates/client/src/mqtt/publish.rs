@@ -1,28 +1,24 @@
-//! PUBLISH, written and read.
+//! Encodes and decodes PUBLISH packets.
 
 use super::packet::{Version, packet, property_list, read_variable, text};
 
-/// A PUBLISH.
+/// A PUBLISH packet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Publish {
-    /// DUP.
     pub dup: bool,
-    /// Quality of service, 3 included.
+    /// The QoS level. The invalid value 3 is allowed.
     pub qos: u8,
-    /// RETAIN.
     pub retain: bool,
-    /// Topic.
     pub topic: Vec<u8>,
-    /// Packet identifier, written when the quality of service is not 0.
+    /// The packet identifier, which is omitted at QoS 0.
     pub id: u16,
-    /// Properties without their length.
+    /// The encoded properties, without the length prefix.
     pub properties: Vec<u8>,
-    /// Payload.
     pub payload: Vec<u8>,
 }
 
 impl Publish {
-    /// At QoS 0, not retained.
+    /// Creates a QoS 0 message that is not retained.
     #[must_use]
     pub fn new(topic: &str, payload: impl AsRef<[u8]>) -> Self {
         Publish {
@@ -36,28 +32,27 @@ impl Publish {
         }
     }
 
-    /// The same at this quality, under this packet identifier.
+    /// Sets the QoS and the packet identifier.
     #[must_use]
     pub fn at(mut self, qos: u8, id: u16) -> Self {
         (self.qos, self.id) = (qos, id);
         self
     }
 
-    /// The same retained.
     #[must_use]
     pub fn retained(mut self) -> Self {
         self.retain = true;
         self
     }
 
-    /// The same with properties.
+    /// Replaces the encoded properties.
     #[must_use]
     pub fn with(mut self, properties: &[u8]) -> Self {
         self.properties = properties.to_vec();
         self
     }
 
-    /// The packet.
+    /// Encodes the packet.
     #[must_use]
     pub fn bytes(&self, version: Version) -> Vec<u8> {
         let mut body = text(&self.topic);
@@ -69,7 +64,7 @@ impl Publish {
         packet(0x30 | u8::from(self.dup) << 3 | self.qos << 1 | u8::from(self.retain), &body)
     }
 
-    /// Reads one back.
+    /// Decodes a PUBLISH from its first byte and its body.
     #[must_use]
     pub fn read(version: Version, first: u8, body: &[u8]) -> Option<Self> {
         let length = usize::from(u16::from_be_bytes([*body.first()?, *body.get(1)?]));

@@ -1,28 +1,27 @@
-//! An account as the cluster stores it. Hashing and checking passwords is the business of `admission`.
+//! Users as the cluster stores them. The `admission` crate hashes and verifies passwords.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The longest user name, in bytes.
 pub const USERNAME_BYTES_MAX: usize = 256;
 
-/// What an account may do on the management API. Ordered: each role includes those before it.
+/// A user's permissions on the management API. Each role includes the roles before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Devices and back ends: MQTT and the status query, as policies allow.
+    /// May use MQTT and status queries, as far as policies allow. Meant for devices and back ends.
     #[default]
     Client,
-    /// Reads the management API, `$events/#` and `$SYS/#`.
+    /// May read the management API, `$events/#` and `$SYS/#`.
     Viewer,
-    /// Operates: kick, drain.
+    /// May run operational commands, such as kick and drain.
     Operator,
-    /// Everything.
+    /// Has all permissions.
     Admin,
 }
 
 impl Role {
-    /// The name used in configuration and in the management API.
+    /// Returns the name used in the configuration and the management API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -34,14 +33,11 @@ impl Role {
     }
 }
 
-/// One account.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct User {
-    /// Unique name.
     pub username: String,
-    /// The hash of its password, a PHC string. Never printed.
+    /// The password hash as a PHC string. `Debug` omits it.
     pub password_hash: String,
-    /// Its role.
     pub role: Role,
 }
 
@@ -51,28 +47,21 @@ impl fmt::Debug for User {
     }
 }
 
-/// Why a user is not acceptable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum UserError {
-    /// No name.
-    #[error("a user needs a name")]
+    #[error("the user name must not be empty")]
     NoName,
-    /// Longer than [`USERNAME_BYTES_MAX`].
-    #[error("a user name has at most {USERNAME_BYTES_MAX} bytes")]
+    #[error("the user name must be at most {USERNAME_BYTES_MAX} bytes long")]
     NameTooLong,
-    /// Basic authentication cannot carry it (RFC 7617, 2).
-    #[error("a user name holds neither a colon nor a control character")]
+    /// HTTP Basic authentication cannot carry the name (RFC 7617, 2).
+    #[error("the user name must not contain a colon or a control character")]
     NameUnusable,
-    /// The hash is no PHC string.
     #[error("the password hash is not a PHC string")]
     HashUnusable,
 }
 
 impl User {
-    /// Checks what a proposer must check before it proposes the user; the replicated rules accept any.
-    ///
-    /// # Errors
-    /// When name or hash are unusable.
+    /// Validates the name and the hash. The proposer must call this, because the state machine accepts any user.
     pub fn validate(&self) -> Result<(), UserError> {
         if self.username.is_empty() {
             return Err(UserError::NoName);

@@ -1,36 +1,30 @@
-//! A token of the management API as the cluster stores it: the hash of its secret, never the secret.
+//! Management API tokens. The cluster stores the hash of a token's secret, never the secret itself.
 
 use crate::Role;
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Bytes of the hash of a secret (SHA-256; the secret itself is random and long, so that no slow hash is needed).
+/// The length of a secret's SHA-256 hash. Secrets are long and random, so a slow hash is not needed.
 pub const TOKEN_HASH_BYTES: usize = 32;
-/// The longest remark, in bytes.
 pub const TOKEN_REMARK_BYTES_MAX: usize = 256;
 
-/// One token.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ApiToken {
-    /// Names it, and is the public part of what its holder presents.
+    /// The public part of the token that a client presents.
     pub id: String,
-    /// Hash of its secret. Never printed.
+    /// `Debug` omits this hash.
     pub secret_hash: [u8; TOKEN_HASH_BYTES],
-    /// What it may do.
     pub role: Role,
-    /// For people.
+    /// A free-text description.
     pub remark: String,
-    /// Who made it.
     pub created_by: String,
-    /// When.
     pub created_at: ClusterTime,
-    /// Cluster time from which on it counts no more and is forgotten; none means never.
+    /// The time at which the token becomes invalid and is deleted. `None` means that it never expires.
     pub expires_at: Option<ClusterTime>,
 }
 
 impl ApiToken {
-    /// Whether its time is over.
     #[must_use]
     pub fn is_expired(&self, now: ClusterTime) -> bool {
         self.expires_at.is_some_and(|at| now >= at)

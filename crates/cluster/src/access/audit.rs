@@ -1,38 +1,35 @@
-//! The record of changes: who changed what, when, and from where. Kept in the replicated state, written by the very
-//! entry that makes the change.
+//! The audit log: who changed what, when, and from which address. It is part of the replicated state, and the log entry
+//! that makes a change also writes its audit record.
 
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 
-/// Most records; older ones are forgotten. Part of the replicated rules.
+/// The number of audit records to retain; older ones are dropped. All replicas must use the same value.
 pub const AUDIT_RECORDS_MAX: usize = 1_000;
 
-/// Who asks for a change.
+/// The caller that requested a change.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Actor {
-    /// Name of the account, or `token:` and the id of the token.
+    /// The user name, or `token:` followed by the token id.
     pub name: String,
-    /// Address it came from.
+    /// The caller's network address.
     pub source: String,
-    /// Name of the node that was asked.
+    /// The name of the node that received the request.
     pub node: String,
 }
 
-/// One change that was made.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct AuditRecord {
-    /// Counts all changes since the cluster was founded, from 1.
+    /// The sequence number of the change, counted from 1 since the cluster was bootstrapped.
     pub number: u64,
-    /// Cluster time.
     pub at: ClusterTime,
-    /// Who.
     pub by: Actor,
-    /// What was done, such as `put_user`.
+    /// The name of the operation, such as `put_user`.
     pub action: String,
-    /// To what: the name of a user, a policy, a rule, a token, a node.
+    /// The name of the affected user, policy, block rule, token or node.
     pub object: String,
-    /// What about it, without anything secret.
+    /// A description of the change. It never contains secrets.
     pub detail: String,
-    /// Number that the proposer gave the change: by it a repeated proposal is known.
+    /// The request id chosen by the proposer. It detects a retried proposal.
     pub request: u64,
 }

@@ -1,34 +1,31 @@
-//! Authorities that may sign certificates of clients, and certificates of devices, as the cluster stores them. What is in
-//! a certificate is read, and verified, elsewhere; here stands which ones count.
+//! The registered certificate authorities and device certificates. This module records which of them are trusted; it
+//! does not parse or verify certificates.
 //!
-//! Both are known by the SHA-256 over their DER, in hexadecimal digits.
+//! The id of an authority or a certificate is the hex-encoded SHA-256 hash of its DER encoding.
 
 use crate::{AccessState, ClusterOutcome, ClusterRefusal, ClusterState, Condition, ManagedChange, state::too_many};
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
 
-/// Most registered authorities. Part of the replicated rules, as the one below.
+/// All replicas must use the same value.
 pub const AUTHORITIES_MAX: usize = 32;
-/// Most registered certificates of devices.
+/// All replicas must use the same value.
 pub const DEVICE_CERTIFICATES_MAX: usize = 100_000;
 
-/// An authority whose signature on a client's certificate counts.
+/// A certificate authority that is registered to sign client certificates.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Authority {
-    /// Its certificate.
     pub der: Vec<u8>,
-    /// Common name of its subject; empty when it has none.
+    /// The subject's common name, or empty if there is none.
     pub common_name: String,
-    /// Otherwise nobody it signed may connect.
+    /// If false, clients with a certificate from this authority cannot connect.
     pub active: bool,
     /// Seconds since the Unix epoch.
     pub not_before_s: u64,
     /// Seconds since the Unix epoch.
     pub not_after_s: u64,
-    /// Set when it is registered.
     pub registered_at: ClusterTime,
-    /// Set with each change.
     pub changed_at: ClusterTime,
 }
 
@@ -45,18 +42,17 @@ impl fmt::Debug for Authority {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum CertificateState {
-    /// It may.
     Active,
-    /// It may not, for the time being.
+    /// The certificate is disabled and can be activated again.
     Inactive,
-    /// It may never again.
+    /// The certificate is disabled permanently.
     Revoked,
-    /// It was registered at its first connect, and waits to be activated.
+    /// The certificate was registered when the device first connected and has not been activated yet.
     PendingActivation,
 }
 
 impl CertificateState {
-    /// Its name outside.
+    /// Returns the name used in the management API and the audit log.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -68,45 +64,39 @@ impl CertificateState {
     }
 }
 
-/// One device's certificate.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct DeviceCertificate {
-    /// Serial number, in hexadecimal digits.
+    /// The hex-encoded serial number.
     pub serial: String,
-    /// Common name of its subject; empty when it has none.
+    /// The subject's common name, or empty if there is none.
     pub common_name: String,
-    /// Which authority signed it.
+    /// The id of the authority that signed the certificate.
     pub authority: String,
-    /// The one client id it may be used for; none means any.
+    /// The only client id that may use the certificate. `None` allows any client id.
     pub client_id: Option<String>,
-    /// Whether it counts.
     pub state: CertificateState,
-    /// It was registered at its first connect.
+    /// True if the certificate was registered automatically when the device first connected.
     pub just_in_time: bool,
     /// Seconds since the Unix epoch.
     pub not_before_s: u64,
     /// Seconds since the Unix epoch.
     pub not_after_s: u64,
-    /// Set when it is registered.
     pub registered_at: ClusterTime,
-    /// Set with each change.
     pub changed_at: ClusterTime,
 }
 
 impl AccessState {
-    /// All registered authorities.
     #[must_use]
     pub fn authorities(&self) -> &BTreeMap<String, Authority> {
         &self.authorities
     }
 
-    /// All registered certificates of devices.
     #[must_use]
     pub fn certificates(&self) -> &BTreeMap<String, DeviceCertificate> {
         &self.certificates
     }
 
-    /// Whether a device may connect with this certificate: it is active, and so is the authority that signed it.
+    /// Returns true if both the certificate and its authority are active, so that a device may connect with it.
     #[must_use]
     pub fn certificate_counts(&self, id: &str) -> bool {
         self.certificates.get(id).is_some_and(|certificate| {
@@ -117,19 +107,18 @@ impl AccessState {
 }
 
 impl ClusterState {
-    /// Under which condition a change from the management API may be proposed; apply takes any, as it always has. A revoked
-    /// certificate stays on record until it expires: a node that registers certificates at their first connect would take a
-    /// deleted one for a new device's.
+    /// Returns the precondition with which to propose a management API change.
     ///
-    /// # Errors
-    /// When it may not be proposed.
+    /// Rejects the deletion of a revoked certificate until it expires, because a node with just-in-time registration
+    /// would register it again as a new device. The proposer must check this: the state machine accepts such a
+    /// deletion, and its rules cannot change.
     pub fn condition_of(&self, only_if: Condition, change: &ManagedChange) -> Result<Condition, ClusterRefusal> {
         let ManagedChange::DeleteCertificate { id } = change else { return Ok(only_if) };
         let Some(certificate) = self.access.certificates.get(id) else { return Ok(only_if) };
         let expired = certificate.not_after_s.saturating_mul(1_000) <= self.real_now().0;
         match only_if {
             _ if certificate.state == CertificateState::Revoked && !expired => Err(ClusterRefusal::CertificateRevoked),
-            // It may be revoked in between.
+            // The tag makes the deletion fail if the certificate is revoked before it is applied.
             Condition::Always | Condition::Present => Ok(Condition::Tagged(vec![certificate.tag()])),
             other => Ok(other),
         }
@@ -162,7 +151,7 @@ impl ClusterState {
         Ok(self.access_changed())
     }
 
-    /// One that signed a registered certificate stays.
+    /// Deletes an authority, unless it signed a registered certificate.
     pub(crate) fn delete_authority(&mut self, id: &str) -> Result<ClusterOutcome, ClusterRefusal> {
         if !self.access.authorities.contains_key(id) {
             return Err(ClusterRefusal::UnknownAuthority);
@@ -194,7 +183,7 @@ impl ClusterState {
         Ok(self.access_changed())
     }
 
-    /// What is revoked stays so.
+    /// Sets the state of a certificate. A revocation cannot be undone.
     pub(crate) fn set_certificate_state(
         &mut self,
         id: &str,

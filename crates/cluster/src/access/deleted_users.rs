@@ -1,26 +1,24 @@
-//! When each user name was last deleted. This tells a user from an earlier one of the same name: an account records the
-//! value when it authenticates, and belongs to a deleted user once the value is greater.
+//! The time at which each user name was last deleted. It distinguishes a user from an earlier user with the same name:
+//! an authenticated identity records the value at login, and a greater value later means that its user was deleted.
 
 use crate::{ClusterState, state::USERS_MAX};
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Names that are remembered; the oldest deletion is dropped first. Part of the replicated rules.
+/// The number of names to retain; the oldest deletion is dropped first. All replicas must use the same value.
 const DELETED_USERS_MAX: usize = USERS_MAX;
 
-/// The last deletion of each name, in real time. Unlike a log index, that keeps growing after a restore.
+/// The last deletion time of each name. It is in real time, which unlike a log index keeps growing after a restore.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct DeletedUsers(BTreeMap<String, ClusterTime>);
 
 impl DeletedUsers {
-    /// When a user of this name was last deleted, if that is known.
     #[must_use]
     pub fn last_deletion(&self, username: &str) -> Option<ClusterTime> {
         self.0.get(username).copied()
     }
 
-    /// Whether no deletion is recorded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -39,7 +37,7 @@ impl DeletedUsers {
 }
 
 impl ClusterState {
-    /// The deletions since the cluster writes format version 7.
+    /// Returns the user deletions recorded since the cluster adopted format version 7.
     #[must_use]
     pub fn deleted_users(&self) -> &DeletedUsers {
         &self.deleted_users

@@ -1,4 +1,4 @@
-//! Changes that come from the management API: each says who asks for it and under which condition, and is recorded.
+//! Changes requested through the management API. Each has an actor and a precondition, and is written to the audit log.
 
 use crate::{
     Actor, ApiToken, Authority, BlockRule, CertificateState, DeviceCertificate, Policy, Role, ScramKeys, User,
@@ -7,181 +7,132 @@ use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-/// Most tags that one condition may name.
 pub const CONDITION_TAGS_MAX: usize = 16;
 
-/// A change with its asker.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Managed {
-    /// Who asks.
     pub by: Actor,
-    /// A random number of this change: when it is proposed once more since nobody knows what became of it, it is known
-    /// by it.
+    /// A random request id. It detects the retry of a proposal whose outcome was unknown.
     pub request: u64,
-    /// Under which condition.
     pub only_if: Condition,
-    /// What changes.
     pub change: ManagedChange,
 }
 
-/// What must be the case for a change to be made.
+/// The precondition of a change.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Condition {
-    /// Nothing.
     #[default]
     Always,
-    /// There is no such object yet.
+    /// The object must not exist.
     Absent,
-    /// There is one.
+    /// The object must exist.
     Present,
-    /// There is one, and its tag is among these.
+    /// The object must exist and have one of these tags.
     Tagged(Vec<u64>),
 }
 
-/// One such change.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ManagedChange {
     /// Adds or replaces a user.
     PutUser(User),
-    /// Gives a user another role.
     SetUserRole {
-        /// Its name.
         username: String,
-        /// The role.
         role: Role,
     },
-    /// Gives a user another password.
     SetUserPassword {
-        /// Its name.
         username: String,
-        /// The hash, a PHC string. Never printed.
         password_hash: PasswordHash,
     },
-    /// Deletes a user.
     DeleteUser {
-        /// Its name.
         username: String,
     },
-    /// Replaces the policy of that name where it stands, or adds it at the end, but before [`Policy::default_policy`] where
-    /// that one is last.
+    /// Replaces the policy with the same name in place, or appends it. If [`Policy::default_policy`] is last, a new
+    /// policy is inserted before it.
     PutPolicy(Box<Policy>),
-    /// Deletes a policy.
     DeletePolicy {
-        /// Its name.
         name: String,
     },
-    /// Moves a policy within the order of evaluation.
+    /// Moves a policy within the evaluation order.
     MovePolicy {
-        /// Its name.
         name: String,
-        /// Its 0-based place afterwards; beyond the end means the end.
+        /// The new 0-based position. A value past the end moves the policy to the end.
         to: u32,
     },
     /// Adds or replaces a block rule.
     PutBlockRule(Box<BlockRule>),
-    /// Deletes a block rule.
     DeleteBlockRule {
-        /// Its name.
         name: String,
     },
-    /// Adds a token.
     AddToken(Box<ApiToken>),
-    /// Deletes a token.
     DeleteToken {
-        /// Its id.
         id: String,
     },
-    /// The member is to leave.
+    /// Marks a member as leaving the cluster.
     Leave {
-        /// The node.
         node: NodeId,
     },
-    /// Something is done that this state holds nothing of; it is recorded before it is done.
+    /// Writes only an audit record, for an action that does not change this state. It is recorded before the action
+    /// runs.
     Note {
-        /// What.
         deed: Deed,
-        /// To what.
         object: String,
-        /// What about it; nothing secret.
+        /// A description of the action. It must not contain secrets.
         detail: String,
     },
-    /// The member is to serve no clients and to lead nothing, or is to again. It stays a member.
+    /// Starts or ends the drain of a member. A drained node stays a member, but serves no clients and leads no group.
     Drain {
-        /// The node.
         node: NodeId,
-        /// Whether it is to stop.
         drain: bool,
     },
-    /// Gives a user keys for SCRAM-SHA-256, unless its password is another by now.
+    /// Sets a user's SCRAM-SHA-256 keys, unless the password has changed since they were derived.
     SetScramKeys {
-        /// Its name.
         username: String,
         /// The hash of the password that the keys were derived from.
         password_hash: PasswordHash,
-        /// The keys.
         keys: ScramKeys,
     },
-    /// Registers an authority of clients' certificates.
     RegisterAuthority {
-        /// Its id.
         id: String,
-        /// The authority.
         authority: Box<Authority>,
     },
-    /// Has an authority count, or not.
     SetAuthorityActive {
-        /// Its id.
         id: String,
-        /// Whether it counts.
         active: bool,
     },
-    /// Deletes an authority that signed no registered certificate.
+    /// Deletes a certificate authority, unless it signed a registered certificate.
     DeleteAuthority {
-        /// Its id.
         id: String,
     },
-    /// Registers a device's certificate.
     RegisterCertificate {
-        /// Its id.
         id: String,
-        /// The certificate.
         certificate: Box<DeviceCertificate>,
     },
-    /// Gives a device's certificate another state.
     SetCertificateState {
-        /// Its id.
         id: String,
-        /// The state.
         state: CertificateState,
     },
-    /// Forgets a device's certificate.
     DeleteCertificate {
-        /// Its id.
         id: String,
     },
 }
 
-/// What operators do that is recorded here and done elsewhere. Variants are only ever added at the end.
+/// An operator action that is audited here but carried out elsewhere. This type is stored: add variants only at the
+/// end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Deed {
-    /// Ends a client's connection.
+    /// Closes a client's connection.
     KickClient,
-    /// Ends a client's connection and its session.
+    /// Closes a client's connection and deletes its session.
     DeleteSession,
-    /// Subscribes a client's session to a filter.
     Subscribe,
-    /// Takes a subscription from a client's session.
     Unsubscribe,
-    /// Deletes a retained message.
     DeleteRetained,
-    /// Takes a backup.
     TakeBackup,
-    /// Changes what a node logs.
     SetLogLevel,
 }
 
 impl Deed {
-    /// Its name in the record of changes.
+    /// Returns the name used in the audit log.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -196,14 +147,14 @@ impl Deed {
     }
 }
 
-/// Longest text of a note that is recorded, in bytes: what is behind is cut off. Part of the replicated rules.
+/// The length at which the texts of a [`ManagedChange::Note`] are truncated. All replicas must use the same value.
 pub const NOTE_BYTES_MAX: usize = 256;
 
 fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()
 }
 
-/// A password's hash that no `Debug` shows.
+/// A password hash that `Debug` does not print.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PasswordHash(pub String);
 
@@ -214,7 +165,7 @@ impl std::fmt::Debug for PasswordHash {
 }
 
 impl ManagedChange {
-    /// The oldest format version that can say it.
+    /// Returns the oldest format version that can encode this change.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
@@ -223,7 +174,7 @@ impl ManagedChange {
         }
     }
 
-    /// What is done, as the audit log names it.
+    /// Returns the name of the operation for the audit log.
     #[must_use]
     pub fn action(&self) -> &'static str {
         match self {
@@ -252,7 +203,7 @@ impl ManagedChange {
         }
     }
 
-    /// To what.
+    /// Returns the name or id of the affected object for the audit log.
     #[must_use]
     pub fn object(&self) -> String {
         match self {
@@ -279,7 +230,7 @@ impl ManagedChange {
         }
     }
 
-    /// What about it; nothing secret.
+    /// Returns a description for the audit log. It never contains secrets.
     #[must_use]
     pub fn detail(&self) -> String {
         match self {
@@ -316,8 +267,8 @@ impl ManagedChange {
     }
 }
 
-/// Tags: what an object is, in 64 bits, so that a condition can name the state it was made for. The same on every member
-/// and in every version, hence spelt out field by field.
+/// Computes an object's tag: a 64-bit hash with which a precondition identifies one version of the object, like an
+/// ETag. Fields are hashed one by one, because the result must be equal on all members and in all releases.
 struct Tag(Xxh3);
 
 impl Tag {
@@ -349,7 +300,6 @@ impl Tag {
 }
 
 impl User {
-    /// What it is, in 64 bits.
     #[must_use]
     pub fn tag(&self) -> u64 {
         Tag::new("user").text(&self.username).text(&self.password_hash).text(self.role.name()).end()
@@ -357,7 +307,7 @@ impl User {
 }
 
 impl Policy {
-    /// What it is, in 64 bits; its place among the others is no part of it.
+    /// The policy's position in the list is not hashed.
     #[must_use]
     pub fn tag(&self) -> u64 {
         let actions: Vec<u8> = self.actions.iter().map(|action| *action as u8).collect();
@@ -375,7 +325,6 @@ impl Policy {
 }
 
 impl BlockRule {
-    /// What it is, in 64 bits.
     #[must_use]
     pub fn tag(&self) -> u64 {
         Tag::new("block_rule")
@@ -390,7 +339,6 @@ impl BlockRule {
 }
 
 impl ApiToken {
-    /// What it is, in 64 bits.
     #[must_use]
     pub fn tag(&self) -> u64 {
         Tag::new("token").text(&self.id).end()
@@ -398,7 +346,6 @@ impl ApiToken {
 }
 
 impl Authority {
-    /// What it is, in 64 bits; its id says what is in it.
     #[must_use]
     pub fn tag(&self) -> u64 {
         Tag::new("authority").bytes(&self.der).bytes(&[u8::from(self.active)]).end()
@@ -406,7 +353,7 @@ impl Authority {
 }
 
 impl DeviceCertificate {
-    /// What it is, in 64 bits; its id says what is in it.
+    /// The certificate's contents are not hashed, because its id already covers them.
     #[must_use]
     pub fn tag(&self) -> u64 {
         let certificate = Tag::new("certificate").text(&self.serial).text(&self.authority).text(self.state.name());

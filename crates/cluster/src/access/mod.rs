@@ -1,5 +1,5 @@
-//! What the cluster holds about access beside users and policies: block rules, tokens, and the record of changes; and how
-//! changes from the management API are applied.
+//! Access control state other than users and policies, such as block rules, tokens and the audit log. This module also
+//! applies changes from the management API.
 
 pub(crate) mod account;
 pub(crate) mod api_token;
@@ -17,57 +17,54 @@ use rollcall_types::{ClusterTime, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Most block rules. Part of the replicated rules, as the one below.
+/// All replicas must use the same value.
 pub const BLOCK_RULES_MAX: usize = 1_000;
-/// Most tokens.
+/// All replicas must use the same value.
 pub const TOKENS_MAX: usize = 1_000;
 
-/// Block rules, tokens, the record of changes, and who is drained. A part of the cluster's state of its own, stored behind the rest:
-/// states of format version 1 end before it.
+/// Block rules, tokens, SCRAM keys, certificates, the audit log and the drained members. A snapshot stores them after
+/// the base state; snapshots of format version 1 do not have them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct AccessState {
     pub(crate) block_rules: BTreeMap<String, BlockRule>,
     pub(crate) tokens: BTreeMap<String, ApiToken>,
-    /// The oldest first.
+    /// The audit log, oldest record first.
     pub(crate) audit: VecDeque<AuditRecord>,
-    /// Number of the last record.
+    /// The number of the last audit record.
     pub(crate) audited: u64,
-    /// Members that are to serve nobody for now.
+    /// The members that are drained and must not serve clients.
     pub(crate) draining: BTreeSet<NodeId>,
-    /// By user name.
+    /// Keyed by user name.
     pub(crate) scram_keys: BTreeMap<String, ScramKeys>,
-    /// By id.
+    /// Keyed by authority id.
     pub(crate) authorities: BTreeMap<String, Authority>,
-    /// By id.
+    /// Keyed by certificate id.
     pub(crate) certificates: BTreeMap<String, DeviceCertificate>,
 }
 
 impl AccessState {
-    /// Whether there never was anything in it.
+    /// Returns true if this state is empty and has no audit history.
     #[must_use]
     pub fn is_unused(&self) -> bool {
         *self == AccessState::default()
     }
 
-    /// All block rules by name.
     #[must_use]
     pub fn block_rules(&self) -> &BTreeMap<String, BlockRule> {
         &self.block_rules
     }
 
-    /// All tokens by id.
     #[must_use]
     pub fn tokens(&self) -> &BTreeMap<String, ApiToken> {
         &self.tokens
     }
 
-    /// The changes recorded, the oldest first.
     #[must_use]
     pub fn audit(&self) -> &VecDeque<AuditRecord> {
         &self.audit
     }
 
-    /// Forgets what has expired; true when there was something.
+    /// Removes expired block rules and tokens. Returns true if any were removed.
     fn forget_expired(&mut self, now: ClusterTime) -> bool {
         let before = self.block_rules.len() + self.tokens.len();
         self.block_rules.retain(|_, rule| !rule.is_expired(now));
@@ -85,23 +82,23 @@ impl AccessState {
     }
 }
 
-/// Action, object, detail.
+/// The action, object and detail of an audit record.
 pub(crate) type Described = (&'static str, String, String);
 
 impl ClusterState {
-    /// Block rules, tokens and the record of changes.
     #[must_use]
     pub fn access(&self) -> &AccessState {
         &self.access
     }
 
-    /// The state with this beside users and policies, as it was stored.
+    /// Attaches the access state that was loaded from a snapshot.
     #[must_use]
     pub fn with_access(self, access: AccessState) -> Self {
         ClusterState { access, ..self }
     }
 
-    /// Time has come this far. Nothing is forgotten before both times say so: a clock that jumps may come back.
+    /// Removes the block rules and tokens that have expired in both real time and cluster time. Both are required,
+    /// because a wall clock that jumped ahead may be set back.
     pub(crate) fn forget_expired(&mut self) {
         if self.access.forget_expired(self.real_now().min(self.time)) {
             self.access_revision += 1;
@@ -111,7 +108,7 @@ impl ClusterState {
     pub(crate) fn manage(&mut self, managed: Managed) -> Result<ClusterOutcome, ClusterRefusal> {
         let Managed { by, request, only_if, change } = managed;
         self.not_restoring()?;
-        // Proposed once more since nobody knew what became of it: it was made.
+        // The proposer retried after an unknown outcome, and the first attempt was applied.
         if self.access.audit.iter().rev().any(|record| record.request == request && record.by == by) {
             return Ok(ClusterOutcome::Done);
         }
@@ -136,7 +133,7 @@ impl ClusterState {
         }
     }
 
-    /// Tag of the object that a change is about, if it exists.
+    /// Returns the tag of the object that the change affects, if the object exists.
     fn tag_of(&self, change: &ManagedChange) -> Option<u64> {
         let of_user = |name: &String| self.users.get(name).map(User::tag);
         let of_policy = |name: &String| self.policies().iter().find(|policy| policy.name == *name).map(Policy::tag);
@@ -214,7 +211,7 @@ impl ClusterState {
         }
     }
 
-    /// Somebody is left to serve: a member that has an incarnation and neither leaves nor is drained.
+    /// Drains a member. Another member must remain that is alive and neither leaving nor drained.
     fn drain(&mut self, node: NodeId) -> Result<ClusterOutcome, ClusterRefusal> {
         if !self.members.contains_key(&node) {
             return Err(ClusterRefusal::UnknownMember { node });
@@ -232,14 +229,13 @@ impl ClusterState {
         Ok(ClusterOutcome::Done)
     }
 
-    /// Whether the member is to serve nobody for now.
     #[must_use]
     pub fn is_draining(&self, node: NodeId) -> bool {
         self.access.draining.contains(&node)
     }
 
-    /// The last administrator neither goes nor gets a lower role, so that nobody is locked out. A cluster that never had
-    /// one stays as it is.
+    /// Rejects deleting or demoting the last administrator, which would lock operators out. A cluster without an
+    /// administrator is not affected.
     fn keeps_an_admin(&self, username: &str, role: Option<Role>) -> Result<(), ClusterRefusal> {
         let is_admin = |user: &User| user.role == Role::Admin;
         let was_admin = self.users.get(username).is_some_and(is_admin);
@@ -260,7 +256,7 @@ impl ClusterState {
     fn add_token(&mut self, token: ApiToken) -> Result<ClusterOutcome, ClusterRefusal> {
         match self.access.tokens.get(&token.id) {
             Some(present) if *present == token => return Ok(ClusterOutcome::Unchanged),
-            // Ids are random; whose it is would be anybody's guess.
+            // Ids are random, so this is a collision. The existing token must not be replaced.
             Some(_) => return Err(ClusterRefusal::ConditionFailed),
             None if self.access.tokens.len() >= TOKENS_MAX => return Err(too_many(TOKENS_MAX)),
             None => {}

@@ -1,23 +1,19 @@
-//! What of a user's password is stored for SCRAM-SHA-256 (RFC 5802): neither the password nor anything it could be sent
-//! as. How it is derived and checked is the business of `admission`.
+//! The keys stored for SCRAM-SHA-256 (RFC 5802). They are not the password and cannot be sent in place of it. The
+//! `admission` crate derives and verifies them.
 
 use crate::{AccessState, ClusterOutcome, ClusterRefusal, ClusterState};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Bytes of each key.
 pub const SCRAM_KEY_BYTES: usize = 32;
 
-/// The keys of one user.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ScramKeys {
-    /// Salt of the derivation.
     pub salt: Vec<u8>,
-    /// Rounds of the derivation.
     pub iterations: u32,
-    /// Verifies a client's proof. Never printed.
+    /// Verifies the client's proof. `Debug` omits it.
     pub stored_key: [u8; SCRAM_KEY_BYTES],
-    /// Proves the server to a client. Never printed.
+    /// Authenticates the server to the client. `Debug` omits it.
     pub server_key: [u8; SCRAM_KEY_BYTES],
 }
 
@@ -28,7 +24,7 @@ impl fmt::Debug for ScramKeys {
 }
 
 impl AccessState {
-    /// The keys of a user, where the password was set since there are keys.
+    /// Returns a user's keys. There are none if the password was set before SCRAM was supported.
     #[must_use]
     pub fn scram_keys(&self, username: &str) -> Option<&ScramKeys> {
         self.scram_keys.get(username)
@@ -36,8 +32,8 @@ impl AccessState {
 }
 
 impl ClusterState {
-    /// Keys of the password that has this hash. They come behind the password, so that it may be another one by now: then
-    /// they are nobody's.
+    /// Stores the keys derived from the password with this hash. Keys are proposed after the password, so they are
+    /// rejected if the password has changed in between.
     pub(crate) fn set_scram_keys(
         &mut self,
         username: String,
@@ -55,7 +51,7 @@ impl ClusterState {
         Ok(self.access_changed())
     }
 
-    /// The user is gone, or has another password: its keys are those of no password.
+    /// Removes the keys of a user that was deleted or whose password changed.
     pub(crate) fn forget_scram_keys(&mut self, username: &str) {
         self.access.scram_keys.remove(username);
     }

@@ -1,17 +1,16 @@
-//! Leases: how long a node may serve clients after its last acknowledged heartbeat, and when the cluster group's
-//! leader may declare its incarnation dead. The two sides never compare clocks, only durations.
+//! Leases: how long a node may serve clients after its last acknowledged heartbeat, and when the cluster group's leader
+//! may declare its incarnation dead. The two sides compare only durations, never clocks.
 //!
-//! The promise: a node's lease is over, and its sockets have had [`LeaseTerms::closing_ms`] to close, before its
-//! incarnation is retired. It rests on what the shells must keep to:
+//! The guarantee: before an incarnation is retired, its lease has expired and the node has had
+//! [`LeaseTerms::closing_ms`] to close its sockets. This module does no I/O, so the guarantee depends on callers
+//! following these rules:
 //!
-//! 1. A leader asks its table about a heartbeat after a linearizable read that began after the receipt, with the state of
-//!    that read, and acknowledges it only if the table says so.
-//! 2. It looks at its table only with a state to which an entry of its own term is applied.
-//! 3. It proposes what the table found only in that term, and never forwards it.
-//! 4. It calls [`LeaseTable::became_leader`] for each of its terms before it takes a heartbeat in that term.
-//! 5. An acknowledgement names the lease that it grants, and a node goes by that one.
-//!
-//! What does not belong here: reading clocks, sending, proposing.
+//! 1. After receiving a heartbeat, the leader starts a linearizable read and passes the heartbeat and that state to its
+//!    lease table. It acknowledges the heartbeat only if the table allows it.
+//! 2. The leader checks its table only against a state that includes an entry from its own term.
+//! 3. The leader proposes the table's changes only in that same term, and never forwards them.
+//! 4. The leader calls [`LeaseTable::became_leader`] in each of its terms before it handles a heartbeat in that term.
+//! 5. An acknowledgement specifies the lease duration that it grants, and the node uses that duration.
 
 mod node;
 mod signs;

@@ -1,9 +1,9 @@
-//! The node's side: until when it may serve.
+//! The node's side of the lease protocol: tracks until when the node may serve clients.
 
 use super::LeaseTerms;
 use rollcall_types::{BootTime, Incarnation};
 
-/// The lease of this node's present incarnation. Times are of this node's boot clock, which also counts while the
+/// The lease of this node's current incarnation. Times use this node's boot clock, which keeps counting while the
 /// machine is suspended.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct NodeLease {
@@ -20,23 +20,22 @@ struct Serving {
 }
 
 impl NodeLease {
-    /// A node without an incarnation. The terms are those it goes by until an acknowledgement names others.
+    /// Creates the lease of a node without an incarnation. `terms` apply until an acknowledgement specifies others.
     #[must_use]
     pub fn new(terms: LeaseTerms) -> Self {
         NodeLease { terms, serving: None }
     }
 
-    /// The cluster group has handed out this incarnation. It may not serve before its first heartbeat is acknowledged.
-    /// Of an incarnation that is not newer than the present one nothing changes.
+    /// Starts an incarnation that the cluster group has assigned. It may not serve until its first heartbeat is
+    /// acknowledged. Does nothing unless the incarnation is newer than the current one.
     pub fn started(&mut self, incarnation: Incarnation) {
         if self.serving.is_none_or(|serving| incarnation > serving.incarnation) {
             self.serving = Some(Serving { incarnation, valid_until: None, expired: false });
         }
     }
 
-    /// The leader acknowledged the heartbeat that was sent at `sent_at`, for a lease of these terms; the acknowledgement is
-    /// handled `now`. Returns whether the incarnation may serve now. An incarnation whose lease ran out never revives, even
-    /// if nobody noticed before this call.
+    /// Extends the lease after the leader acknowledged the heartbeat sent at `sent_at`. Returns true if the incarnation
+    /// may serve at `now`. An expired lease is never renewed, even if this call is the first to detect the expiry.
     pub fn acknowledged(
         &mut self,
         incarnation: Incarnation,
@@ -57,8 +56,8 @@ impl NodeLease {
         self.may_serve(incarnation, now)
     }
 
-    /// Notices whether the lease has run out, and if so for good. `true` when it has; before the first acknowledgement
-    /// there is none to run out.
+    /// Marks the lease as permanently expired if its end has passed, and returns true if it is expired. A lease does
+    /// not time out before its first acknowledgement.
     pub fn observe(&mut self, now: BootTime) -> bool {
         let Some(serving) = &mut self.serving else { return false };
         if serving.valid_until.is_some_and(|until| now >= until) {
@@ -67,34 +66,32 @@ impl NodeLease {
         serving.expired
     }
 
-    /// The incarnation is over for another reason than time: the cluster has retired it, or the node stops.
+    /// Ends the lease early, because the cluster retired the incarnation or the node is stopping.
     pub fn give_up(&mut self) {
         if let Some(serving) = &mut self.serving {
             serving.expired = true;
         }
     }
 
-    /// Whether this incarnation may serve now.
     #[must_use]
     pub fn may_serve(&self, incarnation: Incarnation, now: BootTime) -> bool {
         self.serving.is_some_and(|serving| serving.incarnation == incarnation)
             && self.valid_until().is_some_and(|until| now < until)
     }
 
-    /// The end of the lease: sending of the last acknowledged heartbeat plus the lease. `None` before the first
-    /// acknowledgement and once the lease ran out.
+    /// Returns the end of the lease: the send time of the last acknowledged heartbeat plus the lease duration. Returns
+    /// `None` before the first acknowledgement and after expiry.
     #[must_use]
     pub fn valid_until(&self) -> Option<BootTime> {
         self.serving.filter(|serving| !serving.expired).and_then(|serving| serving.valid_until)
     }
 
-    /// The present incarnation, whether or not it may serve.
     #[must_use]
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.serving.map(|serving| serving.incarnation)
     }
 
-    /// The terms of the last acknowledgement.
+    /// Returns the lease terms from the last acknowledgement.
     #[must_use]
     pub fn terms(&self) -> LeaseTerms {
         self.terms

@@ -1,26 +1,27 @@
-//! What a node knows of its peers' liveness, so that it does not go on calling clients online whose node may be dead
-//! while nobody can put its end into the log.
+//! A node's view of which peers are alive. With it, the node stops reporting the clients of a possibly dead peer as
+//! online, even while the peer's retirement cannot be committed.
 
 use super::LeaseTerms;
 use rollcall_types::{BootTime, Incarnation, NodeId, Owner};
 use std::collections::BTreeMap;
 
-/// Beyond the lease, a node that was not heard of may be reported as alive for this long, in milliseconds.
+/// How long after the lease duration an unresponsive node may still be reported as alive.
 pub const UNHEARD_MS_MAX: u64 = 1_000;
 
-/// Signs of life, as the cluster group's leader reports them with every answer to a heartbeat. Times are of this node's boot
+/// Peer liveness as reported by the cluster group's leader in every heartbeat response. Times use this node's boot
 /// clock.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SignsOfLife {
-    /// `None` while the leader is of a release that sends no reports.
+    /// `None` while the leader runs a release that sends no reports.
     reported_at: Option<BootTime>,
-    /// No report has come since the start. All nodes may have been down for any time.
+    /// True if no report has arrived since startup, so any node may have been down for any length of time.
     awaits_first: bool,
     unheard: BTreeMap<NodeId, (Incarnation, BootTime)>,
 }
 
 impl SignsOfLife {
-    /// Records the leader's report: the silent nodes, each with its silence in milliseconds. All others were heard lately.
+    /// Records the leader's report of unresponsive nodes, each with the milliseconds since it was last seen. The leader
+    /// has seen all other nodes recently.
     pub fn record_report(&mut self, now: BootTime, unheard: impl IntoIterator<Item = (Owner, u32)>) {
         let before = std::mem::take(&mut self.unheard);
         let since = |(Owner { node, incarnation }, ms): (Owner, u32)| {
@@ -32,41 +33,40 @@ impl SignsOfLife {
         (self.reported_at, self.awaits_first) = (Some(now), false);
     }
 
-    /// Expects reports from now on; none was received yet.
+    /// Starts expecting reports, unless one has already arrived.
     pub fn begin(&mut self, now: BootTime) {
         self.awaits_first |= self.reported_at.is_none();
         self.reported_at.get_or_insert(now);
     }
 
-    /// Reports are expected, and none has come.
     #[must_use]
     pub fn awaits_first(&self) -> bool {
         self.awaits_first
     }
 
-    /// The last sign of life of an incarnation that a report gave; `None` without any report.
+    /// Returns when the incarnation was last seen according to the reports, or `None` if there is no report.
     pub(crate) fn last_of(&self, owner: Owner) -> Option<BootTime> {
         self.unheard_since(owner).or(self.reported_at).filter(|_| !self.awaits_first)
     }
 
-    /// The leader sends no reports.
+    /// Clears the state because the leader sends no reports.
     pub fn unknown(&mut self) {
         *self = SignsOfLife::default();
     }
 
-    /// When the leader last reported.
     #[must_use]
     pub fn reported_at(&self) -> Option<BootTime> {
         self.reported_at
     }
 
-    /// Since when nothing was heard of the incarnation, if the leader said so.
+    /// Returns when the incarnation was last seen, if the leader reported it as unresponsive.
     #[must_use]
     pub fn unheard_since(&self, owner: Owner) -> Option<BootTime> {
         self.unheard.get(&owner.node).filter(|(known, _)| *known == owner.incarnation).map(|(_, since)| *since)
     }
 
-    /// From when on nobody may be reported as online at the node without other proof, under leases of these terms.
+    /// Returns the time from which the node is suspected dead. From then on, its clients must not be reported as online
+    /// without other proof.
     #[must_use]
     pub fn doubted_from(&self, node: NodeId, terms: LeaseTerms) -> Option<BootTime> {
         if self.awaits_first {
@@ -77,7 +77,7 @@ impl SignsOfLife {
         Some(heard_at.plus_ms(terms.lease_ms() + UNHEARD_MS_MAX))
     }
 
-    /// The first moment at which any node is doubted.
+    /// Returns the earliest time from which any node is suspected dead.
     #[must_use]
     pub fn any_doubted_from(&self, terms: LeaseTerms) -> Option<BootTime> {
         if self.awaits_first {

@@ -1,41 +1,41 @@
-//! The leader's side: when it heard of each incarnation, whom it doubts, and whom it may retire.
+//! The leader's side of the lease protocol: tracks heartbeats and decides which incarnations to suspect or retire.
 //!
-//! What one leader heard dies with its leadership. So that the next one need not wait anew, a **silence** is noted in the
-//! cluster group's log ([`crate::Silence`]): for how long nothing was heard, and hence nothing acknowledged. Every node counts
-//! on from the moment in which it meets the entry, so that whoever leads next knows how long it lasts. A silent node is
-//! acknowledged again only once the log says that it was heard.
+//! Heartbeat times are lost when the leader changes. So that the next leader need not wait a full lease again, the
+//! leader records a **silence** ([`crate::Silence`]) in the cluster group's log: a period in which it received and
+//! acknowledged no heartbeat from a node. Every node keeps counting from the moment it sees that entry, so the next
+//! leader knows how long the silence has lasted. The node's heartbeats are acknowledged again only after the log
+//! records the end of the silence.
 
 use super::{LeaseTerms, SignsOfLife};
 use crate::{ClusterChange, ClusterState, LivenessChange, Process};
 use rollcall_types::{BootTime, Incarnation, LogIndex, NodeId, Owner};
 use std::collections::BTreeMap;
 
-/// The leases as the cluster group's leader watches them, and what every other node keeps for the time when it leads. Times
-/// are of this node's boot clock.
+/// The leases that the cluster group's leader tracks. Other nodes track only silences, in case they become leader.
+/// Times use this node's boot clock.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct LeaseTable {
-    /// Silences recorded in the log.
+    /// The ongoing silences that the log records.
     silent: BTreeMap<NodeId, Silent>,
     leading: Option<Leading>,
 }
 
-/// A silence that lasts, as this node reckons it: never longer than it is.
+/// An ongoing period without heartbeats from a node, as measured locally. Its length is never overestimated.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Silent {
-    /// Whose.
     pub incarnation: Incarnation,
-    /// Its number.
+    /// The sequence number of this silence within the incarnation.
     pub number: u64,
-    /// Since when.
     pub since: BootTime,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Leading {
-    /// Before this an earlier leader may have acknowledged what this one knows nothing of.
+    /// When this node became leader. Until then, an earlier leader may have acknowledged heartbeats unknown to this
+    /// one.
     began: BootTime,
     heard: BTreeMap<NodeId, Heard>,
-    /// The change of the lease that some node may not follow yet, and when this leader met it.
+    /// The log index of a lease change that some node may not use yet, and when this leader first saw the change.
     unsettled: Option<(LogIndex, BootTime)>,
 }
 
@@ -43,15 +43,15 @@ struct Leading {
 struct Heard {
     incarnation: Incarnation,
     at: BootTime,
-    /// Number of the last silence that was proposed: it may get into the log at any time.
+    /// The number of the last silence that was proposed. It may be committed at any time.
     doubted: u64,
-    /// It was once found over. It stays so, whatever is heard of it afterwards: its retirement may be under way.
+    /// True once the lease has expired. Later heartbeats do not reset it, because the retirement may be in flight.
     over: bool,
-    /// A heartbeat has come in this term.
+    /// True if a heartbeat has arrived in this leader's term.
     beats: bool,
-    /// The lease that it is configured with; 0 where it does not say.
+    /// The node's configured lease duration, or 0 if it does not report one.
     wanted_ms: u32,
-    /// What it says of itself.
+    /// The process identity that the node reported.
     process: Option<Process>,
 }
 
@@ -61,46 +61,41 @@ impl Heard {
     }
 }
 
-/// A heartbeat as the leader received it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Received {
-    /// Whose it is.
     pub owner: Owner,
-    /// When it arrived.
     pub at: BootTime,
-    /// The lease that the node is configured with, in milliseconds; 0 where it does not say.
+    /// The node's configured lease duration, or 0 if it does not report one.
     pub wanted_ms: u32,
-    /// Which process it is of; `None` where it does not say.
+    /// The sending process, or `None` if the node does not report it.
     pub process: Option<Process>,
 }
 
-/// What to answer to a heartbeat.
+/// How the leader must respond to a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reception {
-    /// It is acknowledged, for a lease of these terms.
+    /// Acknowledge the heartbeat and grant a lease with these terms.
     Acknowledged(LeaseTerms),
-    /// The log has to say first that the node was heard after the silence of this number ([`LivenessChange::Heard`]).
+    /// First commit the end of the silence with this number ([`LivenessChange::Heard`]).
     Silent(u64),
-    /// The incarnation is over.
     Retired,
-    /// Nothing.
+    /// Do not acknowledge the heartbeat.
     Refused,
 }
 
 impl LeaseTable {
-    /// This node leads the cluster group from now on, in a new term. Call it once for each term, also when the same
-    /// node led before.
+    /// Records that this node now leads the cluster group. Call it once per term, even if this node also led the
+    /// previous term.
     pub fn became_leader(&mut self, now: BootTime) {
         self.leading = Some(Leading { began: now, heard: BTreeMap::new(), unsettled: None });
     }
 
-    /// This node leads no more.
     pub fn stepped_down(&mut self) {
         self.leading = None;
     }
 
-    /// A heartbeat arrived. Call this after the quorum round that follows the receipt, with the state that it confirmed;
-    /// late and repeated heartbeats do no harm.
+    /// Records a heartbeat and returns how to respond. Call it after a quorum round that began after the heartbeat
+    /// arrived, with the state that the round confirmed. Late and duplicate heartbeats are harmless.
     #[must_use]
     pub fn heartbeat(&mut self, received: Received, state: &ClusterState) -> Reception {
         let Received { owner: owner @ Owner { node, incarnation }, at, wanted_ms, process } = received;
@@ -129,15 +124,16 @@ impl LeaseTable {
         }
     }
 
-    /// Looks at the silences that the state records, whoever leads; and, where this node does, at all incarnations that are
-    /// registered and not retired, and at the lease. Returns what is to be proposed, again at every look until the state
-    /// shows it.
+    /// Updates the silences from `state`. On the leader, also checks all live incarnations and the lease duration, and
+    /// returns the changes to propose. Each call returns a change again until `state` reflects it.
     ///
-    /// Of a leader, the state must have an entry of its term applied: an earlier one may not show the last silences, nor the
-    /// lease. Propose in the term in which this was called, and do not forward: a later leader may have prolonged a lease.
+    /// On the leader, `state` must include an entry from the current term; an older state may lack the latest silences
+    /// or lease duration. Propose the changes in the same term and do not forward them: a later leader may have
+    /// extended a lease.
     ///
-    /// `earlier_release` is this node's configured lease while members of an earlier release may serve: they hold leases as
-    /// their files say, and nothing may be noted in the log that they do not read.
+    /// `earlier_release` is this node's configured lease while members with an earlier release may be serving. Those
+    /// members take the lease duration from their configuration files, and the log must not contain entries that they
+    /// cannot read.
     pub fn tick(
         &mut self,
         now: BootTime,
@@ -155,11 +151,12 @@ impl LeaseTable {
             let unheard = Heard::new(incarnation, now);
             let known = leading.heard.get(&node).filter(|known| known.incarnation >= incarnation);
             let mut known = known.copied().unwrap_or(unheard);
-            // Where a later incarnation has been heard of than the state shows, the state lags and shows it soon.
+            // A heartbeat from a later incarnation means that the state lags and will catch up soon.
             if known.incarnation == incarnation {
                 let owner = Owner { node, incarnation };
                 let noted = self.silent.get(&node);
-                // Nothing was acknowledged since, neither by this leader nor, where the log records a silence, by any other.
+                // This leader has acknowledged no heartbeat since then. If the log records a silence, no other leader
+                // has either.
                 let since = noted.map_or(known.at, |silent| silent.since.min(known.at));
                 let silent_ms = now.since(since);
                 known.over |= silent_ms >= terms.retire_after_ms();
@@ -196,13 +193,12 @@ impl LeaseTable {
         self.silent = silent;
     }
 
-    /// The silences that last, as far as this node knows.
     #[must_use]
     pub fn silences(&self) -> &BTreeMap<NodeId, Silent> {
         &self.silent
     }
 
-    /// Another node says since when a silence lasts: it may have met the entry earlier.
+    /// Merges another node's start time for a silence. That node may have seen the log entry earlier.
     pub fn record_silence(&mut self, node: NodeId, silent: Silent) {
         if let Some(known) = self.silent.get_mut(&node)
             && (known.incarnation, known.number) == (silent.incarnation, silent.number)
@@ -211,8 +207,9 @@ impl LeaseTable {
         }
     }
 
-    /// Of whom this leader has not heard for a while, and for how long, in milliseconds. Reports from before it led count
-    /// until the node is heard again. Without any, as after a restart of all nodes, the silence may be of any length.
+    /// Returns the unresponsive incarnations, each with the milliseconds since it was last seen. Reports from earlier
+    /// leaders apply until the node sends this leader a heartbeat. Without any report, for example after all nodes
+    /// restarted, the duration is `u32::MAX`.
     #[must_use]
     pub fn unheard(
         &self,
@@ -234,7 +231,7 @@ impl LeaseTable {
         silent.collect()
     }
 
-    /// When the node was heard last in this term.
+    /// Returns when this leader last saw the node in the current term.
     #[must_use]
     pub fn heard_at(&self, node: NodeId) -> Option<BootTime> {
         Some(self.leading.as_ref()?.heard.get(&node)?.at)
@@ -242,9 +239,9 @@ impl LeaseTable {
 }
 
 impl Leading {
-    /// A change of the lease is settled when every lease of the length before is over, or replaced by one of the new length.
-    /// The next change is made when all who serve are configured with it: a file that was changed on some nodes only says
-    /// nothing yet.
+    /// Returns the next change to the lease duration, if one is due. A change settles once every lease with the old
+    /// duration has expired or been renewed with the new one. A new change starts only when all live nodes are
+    /// configured with the same new duration.
     fn lease_change(&mut self, now: BootTime, longest: LeaseTerms, state: &ClusterState) -> Option<LivenessChange> {
         if let Some(changed_at) = state.unsettled_lease() {
             let known = self.unsettled.filter(|(known, _)| *known == changed_at);

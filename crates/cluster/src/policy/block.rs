@@ -1,4 +1,4 @@
-//! Block rules: who may not connect, whatever policies say, until a rule expires.
+//! Block rules, which reject matching clients regardless of policies until the rule expires.
 
 use super::network::Network;
 use super::pattern::TextPattern;
@@ -8,40 +8,35 @@ use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-/// Most exceptions of one rule.
 pub const BLOCK_EXCLUDES_MAX: usize = 10;
 
-/// One block rule. `*` stands for any characters and `?` for one, in client ids and user names.
+/// A block rule. In client id and user name patterns, `*` matches any characters and `?` matches one character.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct BlockRule {
-    /// Unique name.
     pub name: String,
-    /// What `include` and `excludes` are of.
+    /// The client attribute that `include` and `excludes` are matched against.
     pub kind: BlockKind,
-    /// Who is blocked: a pattern, or an address or CIDR block.
+    /// The clients to block: a pattern, an IP address or a CIDR block.
     pub include: String,
-    /// Who is not, all the same.
+    /// Exceptions to `include`.
     pub excludes: Vec<String>,
-    /// Cluster time from which on it counts no more and is forgotten; none means never.
+    /// The time at which the rule stops applying and is deleted. `None` means that it never expires.
     pub expires_at: Option<ClusterTime>,
-    /// For people.
+    /// A free-text description.
     pub remark: String,
 }
 
-/// What a block rule looks at.
+/// The client attribute that a block rule matches.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BlockKind {
-    /// The client id.
     ClientId,
-    /// The user name.
     Username,
-    /// The address of the client.
     Address,
 }
 
 impl BlockKind {
-    /// The name in the management API.
+    /// Returns the name used in the management API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -53,16 +48,13 @@ impl BlockKind {
 }
 
 impl BlockRule {
-    /// Whether its time is over.
     #[must_use]
     pub fn is_expired(&self, now: ClusterTime) -> bool {
         self.expires_at.is_some_and(|at| now >= at)
     }
 
-    /// Checks what a proposer must check before it proposes the rule; the replicated rules accept any.
-    ///
-    /// # Errors
-    /// With the first thing that is wrong.
+    /// Validates the rule and returns the first error. The proposer must call this, because the state machine accepts
+    /// any rule.
     pub fn validate(&self) -> Result<(), PolicyError> {
         if self.name.is_empty() || self.name.len() > PATTERN_BYTES_MAX || self.remark.len() > PATTERN_BYTES_MAX {
             return Err(PolicyError::Name);
@@ -71,10 +63,9 @@ impl BlockRule {
     }
 }
 
-/// All block rules, ready to decide.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CompiledBlocks {
-    /// By [`BlockKind`].
+    /// Indexed by [`BlockKind`].
     rules: [Vec<Compiled>; 3],
 }
 
@@ -90,13 +81,13 @@ struct Compiled {
 enum Matcher {
     Pattern(TextPattern),
     Network(Network),
-    /// The pattern of a rule that another version stored and this one cannot read: fails closed.
+    /// Replaces a pattern that another release stored and this one cannot parse, so that the rule fails closed.
     Everybody,
 }
 
 impl CompiledBlocks {
-    /// Compiles. A rule that does not compile blocks everybody its kind looks at: it was stored by another version, and
-    /// whom it meant is not known.
+    /// Compiles the rules. A rule that fails to compile was stored by another release. Its intended targets are
+    /// unknown, so it blocks every client.
     #[must_use]
     pub fn new<'r>(rules: impl IntoIterator<Item = &'r BlockRule>) -> Self {
         let mut compiled = CompiledBlocks::default();
@@ -112,13 +103,12 @@ impl CompiledBlocks {
         compiled
     }
 
-    /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rules.iter().all(Vec::is_empty)
     }
 
-    /// The rule that keeps this client out at this time, if any. Allocates nothing.
+    /// Returns the name of the rule that blocks this client at `now`, if any. Does not allocate.
     #[must_use]
     pub fn blocking(&self, client_id: Option<&str>, username: &str, ip: IpAddr, now: ClusterTime) -> Option<&str> {
         let [of_clients, of_users, of_addresses] = &self.rules;

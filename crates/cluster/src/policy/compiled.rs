@@ -1,4 +1,4 @@
-//! Policies made ready for many decisions a second.
+//! Policies compiled for fast authorization decisions.
 
 use super::rule::Rule;
 use super::variable::Values;
@@ -6,41 +6,39 @@ use super::{Action, Effect, Policy, PolicyError};
 use super::{index::Index, request::Request};
 use crate::Role;
 
-/// Name of [`Policy::default_policy`], and of the same rule where an older cluster stores none.
+/// The name of [`Policy::default_policy`]. It also names the built-in equivalent in older clusters that store no
+/// policy.
 pub const DEFAULT_POLICY: &str = "default_policy";
-/// Name of the built-in rule that keeps clients from publishing under `$events/` and `$SYS/`.
+/// The name of the built-in rule that prevents clients from publishing under `$events/` and `$SYS/`.
 pub const RESERVED_TOPICS: &str = "reserved_topics";
 
-/// The verdict.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Decision<'p> {
-    /// Allowed or not.
     pub allowed: bool,
-    /// Whose rule decided.
     pub by: DecidedBy,
-    /// The rule that decided; `None` when none matched and the default effect counts.
+    /// The name of the deciding rule, or `None` for a superuser or if the default effect applies.
     pub rule: Option<&'p str>,
 }
 
-/// Whose rule decided. They are asked in this order.
+/// The source of an authorization decision. The sources are evaluated in this order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DecidedBy {
-    /// Nobody's: topics that only the broker publishes to.
+    /// The built-in rule for topics to which only the broker may publish.
     ReservedTopics,
-    /// The account's own nature: policies do not apply to it.
+    /// The user is a superuser, so policies do not apply.
     Superuser,
     /// A rule that came with the credentials.
     OwnRules,
     /// A policy of the cluster.
     Policy,
-    /// [`Policy::default_policy`], stored, or built in where an older cluster has no policy.
+    /// [`Policy::default_policy`], either stored or implied in an older cluster that has no policies.
     BuiltIn,
     /// No rule matched.
     Default,
 }
 
 impl DecidedBy {
-    /// The name in explanations.
+    /// Returns the name shown when a decision is explained.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -54,7 +52,7 @@ impl DecidedBy {
     }
 }
 
-/// All policies, in order, ready to decide.
+/// All policies in evaluation order, compiled and indexed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CompiledPolicies {
     rules: Vec<Rule>,
@@ -65,10 +63,10 @@ pub struct CompiledPolicies {
 }
 
 impl CompiledPolicies {
-    /// Compiles a list as it is stored. One that is empty, without even its end, means [`Policy::default_policy`].
+    /// Compiles the stored policy list. An empty list without the end marker implies [`Policy::default_policy`].
     ///
-    /// A policy that does not compile (it was stored by another version) fails closed: if it allows, it allows
-    /// nothing; if it denies, it denies its actions altogether. [`CompiledPolicies::problems`] names it.
+    /// A policy that fails to compile was stored by another release and fails closed: an allow policy allows nothing,
+    /// and a deny policy denies all requests for its actions. [`CompiledPolicies::problems`] lists such policies.
     #[must_use]
     pub fn new(policies: &[Policy], default_effect: Effect) -> Self {
         let mut rules = Vec::new();
@@ -88,13 +86,13 @@ impl CompiledPolicies {
         CompiledPolicies { rules, index, default_effect, built_in: policies.is_empty(), problems }
     }
 
-    /// Policies that did not compile, by name.
+    /// Returns the name and the error of each policy that failed to compile.
     #[must_use]
     pub fn problems(&self) -> &[(String, PolicyError)] {
         &self.problems
     }
 
-    /// Decides. Allocates nothing, unless a subscription with wildcards meets a denying rule with resources.
+    /// Authorizes a request. Allocates only if a wildcard subscription is checked against a deny rule with resources.
     #[must_use]
     pub fn decide<'p>(&'p self, request: &Request<'p>) -> Decision<'p> {
         let topic = match request.action {
@@ -138,7 +136,6 @@ impl CompiledPolicies {
     }
 }
 
-/// What [`Policy::default_policy`] says.
 fn by_default_policy<'p>(request: &Request<'p>, topic: &str) -> Decision<'p> {
     if request.own_rules.is_some() && request.action != Action::Connect {
         return Decision { allowed: false, by: DecidedBy::Default, rule: None };
@@ -151,13 +148,13 @@ fn decision(rule: &Rule, by: DecidedBy) -> Decision<'_> {
     Decision { allowed: rule.effect == Effect::Allow, by, rule: Some(&rule.name) }
 }
 
-/// What the members of a shared subscription receive (MQTT 5.0, 4.8.2).
+/// Removes the `$share/{name}/` prefix from a shared subscription's filter (MQTT 5.0, 4.8.2).
 fn without_share(filter: &str) -> &str {
     let inner = filter.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
     inner.map_or(filter, |(_, inner)| inner)
 }
 
-/// Whether only the broker publishes there.
+/// Returns true if only the broker may publish to the topic.
 fn is_reserved(topic: &str) -> bool {
     let first = topic.split('/').next().unwrap_or(topic);
     first == "$events" || first == "$SYS"

@@ -1,6 +1,8 @@
-//! Which rules a request can match at all: those of its action that name its user, its client, the first level of its topic,
-//! the beginning of one of the names, or its network, those of topics that begin with its own names, and those that name none
-//! of them. In the order of evaluation, so that the first match stays the first.
+//! An index that finds the rules that could match a request.
+//!
+//! For each action, rules are indexed by exact user name or client id, by first topic level, by a leading `${ClientId}`
+//! or `${Username}` in the topic, by name prefix, or by network. All other rules are always candidates. Candidates are
+//! returned in evaluation order, so the first match is the same as without the index.
 
 use super::Action;
 use super::network::{Block, Network};
@@ -10,30 +12,32 @@ use super::rule::Rule;
 use super::topic::Beginning;
 use std::collections::BTreeMap;
 
-/// Lengths of beginnings, and of networks, that are looked up; rules of rarer ones are looked at one by one.
+/// The number of distinct name or network prefix lengths that are indexed. Rules with rarer lengths are scanned
+/// linearly.
 const LENGTHS_MAX: usize = 6;
-/// Lists that one request can have: four of what is named exactly or not at all, two of its own topics, and those of the
-/// lengths.
+/// The maximum number of candidate lists per request: three for exact keys, one for unindexed rules, two for topics
+/// that start with a variable, and one per prefix length in each of the three prefix indexes.
 const LISTS_MAX: usize = 4 + 2 + 3 * LENGTHS_MAX;
 
-/// Places of rules by what they name, for each action.
+/// The positions of the rules, indexed separately for each action.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Index {
     of_action: [Places; 3],
-    /// For an account that connects as whichever client.
+    /// The index for connect requests without a client id.
     of_account: Places,
 }
 
-/// Each place is in one of these, or in some lists of what topics begin with.
+/// The rule positions for one action. Besides `all`, each rule is in one list, or in one list per distinct topic
+/// prefix.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Places {
     all: Vec<u32>,
     by_username: BTreeMap<Box<str>, Vec<u32>>,
     by_client_id: BTreeMap<Box<str>, Vec<u32>>,
     by_level: BTreeMap<Box<str>, Vec<u32>>,
-    /// Topics begin with the client id of the request.
+    /// Rules with a topic that starts with `${ClientId}`.
     by_own_client_id: Vec<u32>,
-    /// Topics begin with its user name.
+    /// Rules with a topic that starts with `${Username}`.
     by_own_username: Vec<u32>,
     by_username_beginning: ByLength<usize, Box<str>>,
     by_client_beginning: ByLength<usize, Box<str>>,
@@ -41,11 +45,11 @@ struct Places {
     others: Vec<u32>,
 }
 
-/// What a rule says of the names that are looked up.
+/// A rule to be indexed, with its position in the evaluation order.
 struct Named<'r> {
     place: u32,
     rule: &'r Rule,
-    /// Whether the client and the topic are known when it is looked up.
+    /// Whether lookups provide a client id and a topic, respectively.
     has_client: bool,
     has_topic: bool,
 }
@@ -64,12 +68,12 @@ impl Index {
         }
     }
 
-    /// Places of the rules that may match, in order. Allocates nothing.
+    /// Returns the positions of the rules that may match, in evaluation order. Does not allocate.
     pub(super) fn candidates(&self, request: &Request<'_>, client_id: &str, topic: &str) -> Candidates<'_> {
         let of = &self.of_action[request.action as usize];
         let level = topic.split('/').next().unwrap_or(topic);
         let mut lists = Candidates::default();
-        // A filter that begins with a wildcard touches rules of every first level.
+        // A filter that starts with a wildcard can overlap rules with any first level.
         if matches!(level, "+" | "#") {
             lists.add(&of.all);
             return lists;
@@ -77,7 +81,7 @@ impl Index {
         of.of_account(request, &mut lists);
         lists.add(of.by_client_id.get(client_id).map_or(&[], Vec::as_slice));
         lists.add(of.by_level.get(level).map_or(&[], Vec::as_slice));
-        // Behind the first level a filter may have a wildcard where the name goes on.
+        // If the name spans several levels, a filter can match it with a wildcard after the first level.
         let may_begin_with = |name: &str| topic.starts_with(name) || name.contains('/');
         if may_begin_with(client_id) {
             lists.add(&of.by_own_client_id);
@@ -89,7 +93,7 @@ impl Index {
         lists
     }
 
-    /// The same for an account that connects as whichever client.
+    /// Like `candidates`, for a connect request without a client id.
     pub(super) fn candidates_of_account(&self, request: &Request<'_>) -> Candidates<'_> {
         let mut lists = Candidates::default();
         self.of_account.of_account(request, &mut lists);
@@ -113,7 +117,7 @@ impl Places {
         places
     }
 
-    /// `false` where the rule names nothing exactly.
+    /// Indexes the rule by exact user name, exact client id or topic prefix. Returns false if it has none of them.
     fn add_exact(&mut self, named: &Named<'_>) -> bool {
         let Named { place, rule, has_client, has_topic } = *named;
         if let Some(username) = rule.username.as_ref().and_then(TextPattern::exact) {
@@ -140,7 +144,7 @@ impl Places {
         true
     }
 
-    /// What is found without the client and the topic.
+    /// Adds the candidates that do not depend on the client id or the topic.
     fn of_account<'i>(&'i self, request: &Request<'_>, lists: &mut Candidates<'i>) {
         lists.add(&self.others);
         lists.add(self.by_username.get(request.username).map_or(&[], Vec::as_slice));
@@ -155,12 +159,12 @@ impl Named<'_> {
     }
 }
 
-/// What all texts begin with that the pattern matches, with its length.
+/// Returns the length and the text of the pattern's literal prefix.
 fn beginning(pattern: Option<&TextPattern>) -> Option<(usize, Box<str>)> {
     pattern.and_then(TextPattern::beginning).map(|text| (text.len(), text.into()))
 }
 
-/// Places by a key of some length: of a text its beginning, of an address its network.
+/// Rule positions keyed by a name prefix or a network prefix.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct ByLength<L, K> {
     lengths: Vec<L>,
@@ -174,7 +178,7 @@ impl<L, K> Default for ByLength<L, K> {
 }
 
 impl<L: Ord, K: Ord> ByLength<L, K> {
-    /// Takes those that have a key of one of the commonest lengths, and gives back the others.
+    /// Indexes the rules whose key has one of the most common lengths, and returns the other rules.
     fn fill<'n, 'r>(
         &mut self,
         rules: Vec<&'n Named<'r>>,
@@ -199,7 +203,7 @@ impl<L: Ord, K: Ord> ByLength<L, K> {
         rest
     }
 
-    /// The lists of what the request has at each length.
+    /// Looks up the request's prefix for each indexed length and adds the resulting lists to `lists`.
     fn find<'i>(
         &'i self,
         look: impl Fn(&'i BTreeMap<K, Vec<u32>>, &L) -> Option<&'i Vec<u32>>,
@@ -209,7 +213,7 @@ impl<L: Ord, K: Ord> ByLength<L, K> {
     }
 }
 
-/// Sorted lists of places, read as one.
+/// An iterator that merges sorted lists of rule positions.
 pub(super) struct Candidates<'a> {
     lists: [&'a [u32]; LISTS_MAX],
     count: usize,

@@ -1,11 +1,9 @@
-//! Who may connect, publish and subscribe: policies as they are stored and configured, and their compiled form.
+//! Authorization policies for connect, publish and subscribe, in their stored and compiled forms.
 //!
-//! Rules are tried in order; the first that matches decides. A rule that *allows* must cover everything the request
-//! asks for; a rule that *denies* matches as soon as the request touches what it names. Hence a subscription to
-//! `home/#` is not allowed by `home/+`, and is denied by `home/secret`. As in MQTT (4.7.2), a pattern that begins with
-//! a wildcard allows nothing that begins with `$`.
-//!
-//! What does not belong here: authentication, caching, the rule that a session belongs to its account.
+//! Rules are evaluated in order, and the first match decides. An *allow* rule must cover every topic that the request
+//! can match; a *deny* rule matches if it overlaps any of them. So `home/+` does not allow a subscription to `home/#`,
+//! and `home/secret` denies it. As in MQTT (4.7.2), a pattern that starts with a wildcard allows no topic that starts
+//! with `$`.
 
 mod block;
 mod compiled;
@@ -26,40 +24,36 @@ pub use request::Request;
 
 use serde::{Deserialize, Serialize};
 
-/// The longest pattern or name in a policy, in bytes.
 const PATTERN_BYTES_MAX: usize = 1_024;
-/// Most resources of one policy.
 const RESOURCES_MAX: usize = 100;
 
-/// One rule, as in `[[auth.bootstrap_policies]]` and in the management API.
+/// An authorization rule, as written in `[[auth.bootstrap_policies]]` and in the management API.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Policy {
-    /// Unique name.
     pub name: String,
-    /// What it does when it matches.
     pub effect: Effect,
-    /// For which actions; at least one.
+    /// The actions that the policy applies to. At least one is required.
     pub actions: Vec<Action>,
-    /// Topic patterns for `pub` and `sub`; none means every topic. `*` stands for any characters, `+` for one level, a
-    /// last level `#` or `*` for the level above and everything below it. Variables such as `${ClientId}`,
-    /// `${Username}` and `${Certificate.Subject.CommonName}` stand for what the request has. Without meaning for
-    /// `connect`.
+    /// Topic patterns for `pub` and `sub`; an empty list means every topic. `*` matches any characters and `+` one
+    /// level. A last level of `#` or `*` matches the parent level and everything below it. Variables such as
+    /// `${ClientId}`, `${Username}` and `${Certificate.Subject.CommonName}` take their values from the request. Ignored
+    /// for `connect`.
     #[serde(default)]
     pub resources: Vec<String>,
-    /// Pattern of the client id (`sensor*`, `${Username}-*`); none means any.
+    /// A client id pattern, such as `sensor*` or `${Username}-*`. `None` matches any client id.
     #[serde(default)]
     pub client_id: Option<String>,
-    /// Pattern of the user name; none means any.
+    /// A user name pattern. `None` matches any user.
     #[serde(default)]
     pub username: Option<String>,
-    /// Address or CIDR block of the client; none means anywhere.
+    /// The client's IP address or CIDR block. `None` matches any address.
     #[serde(default)]
     pub ip: Option<String>,
-    /// QoS levels of the publish or subscription, 0 to 2. Without meaning for `connect`.
+    /// The QoS levels (0 to 2) of the publish or subscription. Ignored for `connect`.
     #[serde(default = "every_qos")]
     pub qos: Vec<u8>,
-    /// RETAIN flag of the publish. Without meaning for `connect` and `sub`.
+    /// The RETAIN flag of the publish. Ignored for `connect` and `sub`.
     #[serde(default)]
     pub retain: RetainCondition,
 }
@@ -68,38 +62,31 @@ fn every_qos() -> Vec<u8> {
     vec![0, 1, 2]
 }
 
-/// What a matching policy does.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Effect {
-    /// The request is allowed.
     Allow,
-    /// The request is denied.
     #[default]
     Deny,
 }
 
-/// What a client wants to do.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Action {
-    /// To connect.
     Connect,
-    /// To publish to a topic.
     Pub,
-    /// To subscribe to a filter.
     Sub,
 }
 
-/// Which publishes a policy matches by their RETAIN flag; 1, 2, 3 in its outward form.
+/// Selects publishes by their RETAIN flag. It is serialized as 1, 2 or 3.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 pub enum RetainCondition {
-    /// 1: retained ones only.
+    /// Serialized as 1.
     Retained,
-    /// 2: others only.
+    /// Serialized as 2.
     NotRetained,
-    /// 3: both.
+    /// Serialized as 3.
     #[default]
     Both,
 }
@@ -137,54 +124,45 @@ impl TryFrom<u8> for RetainCondition {
     }
 }
 
-/// Why a policy is not acceptable.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PolicyError {
-    /// Name missing or too long.
-    #[error("a policy needs a name of 1 to {PATTERN_BYTES_MAX} bytes")]
+    #[error("the policy name must be 1 to {PATTERN_BYTES_MAX} bytes long")]
     Name,
-    /// No action.
-    #[error("a policy needs at least one action of connect, pub, sub")]
+    #[error("a policy needs at least one action: connect, pub or sub")]
     NoAction,
-    /// Too many resources.
-    #[error("a policy has at most {RESOURCES_MAX} resources")]
+    #[error("a policy can have at most {RESOURCES_MAX} resources")]
     TooManyResources,
-    /// A pattern is too long.
-    #[error("a pattern has 1 to {PATTERN_BYTES_MAX} bytes")]
+    /// A pattern is empty or too long.
+    #[error("a pattern must be 1 to {PATTERN_BYTES_MAX} bytes long")]
     PatternLength,
-    /// `${…}` with something unknown in it.
     #[error(
-        "the pattern {0:?} has a variable other than ${{ClientId}}, ${{Username}} and ${{Certificate.Subject.…}}, or a substring with wrong bounds"
+        "the pattern {0:?} has an unknown variable or invalid substring bounds; the variables are \
+         ${{ClientId}}, ${{Username}} and ${{Certificate.Subject.…}}"
     )]
     UnknownVariable(String),
-    /// `+` or `#` where MQTT allows none.
     #[error("in the resource {0:?}, + must be a whole level and # the whole last level")]
     Wildcard(String),
-    /// Not an address or CIDR block.
     #[error("{0:?} is neither an address nor a CIDR block")]
     Address(String),
-    /// Not 0, 1 or 2.
-    #[error("qos is 0, 1 or 2, not {0}")]
+    #[error("qos must be 0, 1 or 2, not {0}")]
     Qos(u8),
-    /// No QoS at all: the policy would match no message.
-    #[error("qos names at least one of 0, 1, 2")]
+    /// The QoS list is empty, so the policy would match no message.
+    #[error("qos must list at least one of 0, 1 and 2")]
     NoQos,
-    /// An entry of an ACL claim without topics.
-    #[error("an entry of an acl claim names its topics")]
+    #[error("each entry of an acl claim must list its topics")]
     NoTopic,
-    /// Too many exceptions of a block rule.
-    #[error("a block rule has at most {} excludes", block::BLOCK_EXCLUDES_MAX)]
+    #[error("a block rule can have at most {} excludes", block::BLOCK_EXCLUDES_MAX)]
     TooManyExcludes,
-    /// Not 1, 2 or 3.
-    #[error("retain is 1 (retained only), 2 (others only) or 3 (both), not {0}")]
+    #[error("retain must be 1 (retained only), 2 (not retained only) or 3 (both), not {0}")]
     Retain(u8),
 }
 
 impl Policy {
-    /// What a cluster is founded with where no policy is configured: every account may connect, publish and subscribe,
-    /// `$events/#` and `$SYS/#` excepted, which take the role viewer or above; and an account whose credentials brought
-    /// rules of its own may do no more than those say. Only the very policy means all this; changed, it is one like any
-    /// other.
+    /// Returns the policy that a cluster starts with if none is configured.
+    ///
+    /// Every user may connect, publish and subscribe, except that `$events/#` and `$SYS/#` require at least the viewer
+    /// role. A user whose credentials carry rules may publish and subscribe only as those rules allow. This special
+    /// behavior applies only to this exact policy; a modified copy is an ordinary policy.
     #[must_use]
     pub fn default_policy() -> Self {
         Policy {
@@ -200,15 +178,18 @@ impl Policy {
         }
     }
 
-    /// Stands last in the list, names nothing and matches nothing. A list without it is that of a cluster that was founded
-    /// before [`Policy::default_policy`] was stored: there, no policy at all means that one. With it, a list from which
-    /// everything was deleted is not taken for such a one, by no version.
+    /// Returns the marker that ends a stored policy list. It has no name and matches nothing.
+    ///
+    /// Clusters bootstrapped before [`Policy::default_policy`] was stored have no marker, and their empty list implies
+    /// that policy. The marker prevents every release from applying that default after an operator deletes all
+    /// policies.
     #[must_use]
     pub fn end_of_list() -> Self {
         Policy { name: String::new(), effect: Effect::Deny, actions: Vec::new(), ..Policy::default_policy() }
     }
 
-    /// The list of a new cluster: the policies that are configured, or the default one.
+    /// Returns the policy list of a new cluster: the configured policies or the default policy, followed by the end
+    /// marker.
     #[must_use]
     pub fn first_list(configured: Vec<Policy>) -> Vec<Policy> {
         let mut list = if configured.is_empty() { vec![Policy::default_policy()] } else { configured };
@@ -216,21 +197,19 @@ impl Policy {
         list
     }
 
-    /// Whether it is [`Policy::end_of_list`]; no other policy is without a name and actions.
+    /// Returns true for [`Policy::end_of_list`], the only policy without a name and actions.
     pub(crate) fn ends_list(&self) -> bool {
         self.name.is_empty() && self.actions.is_empty()
     }
 
-    /// Checks what a proposer must check before it proposes the policy; the replicated rules accept any.
-    ///
-    /// # Errors
-    /// With the first thing that is wrong.
+    /// Validates the policy and returns the first error. The proposer must call this, because the state machine accepts
+    /// any policy.
     pub fn validate(&self) -> Result<(), PolicyError> {
         rule::validate(self)
     }
 
-    /// The first pattern that uses Mosquitto's `%u` or `%c`, which match only themselves here. This is not part of
-    /// [`Policy::validate`], because stored and configured policies must keep their meaning.
+    /// Returns the first pattern that uses Mosquitto's `%u` or `%c`, which Rollcall matches literally. This is not part
+    /// of [`Policy::validate`], because stored and configured policies must keep their meaning.
     #[must_use]
     pub fn pattern_with_mosquitto_variable(&self) -> Option<&str> {
         let patterns = self.resources.iter().chain(&self.client_id).chain(&self.username);
@@ -238,11 +217,10 @@ impl Policy {
     }
 }
 
-/// What to write instead of `%u` and `%c`.
 pub const MOSQUITTO_VARIABLE_HINT: &str =
     "%u and %c are not variables here and match only themselves; write ${Username} and ${ClientId}";
 
-/// Whether a pattern has `%u` or `%c`. Percent-encoding (`caf%c3%a9`) and words (`%used`) do not count.
+/// Returns true if a pattern contains `%u` or `%c`. Percent-encoding (`caf%c3%a9`) and words (`%used`) are ignored.
 #[must_use]
 pub fn has_mosquitto_variable(pattern: &str) -> bool {
     let mut after_variable = pattern.split('%').skip(1).filter_map(|rest| rest.strip_prefix(['u', 'c']));

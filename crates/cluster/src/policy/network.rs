@@ -1,9 +1,9 @@
-//! An address or CIDR block.
+//! Parses and matches IP addresses and CIDR blocks.
 
 use super::PolicyError;
 use std::net::IpAddr;
 
-/// A block of addresses of one family.
+/// An IPv4 or IPv6 CIDR block.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Network {
     bits: u128,
@@ -11,7 +11,6 @@ pub struct Network {
     v4: bool,
 }
 
-/// How large a block is, and of which family.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Block {
     mask: u128,
@@ -19,7 +18,7 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// The block of this size that the address lies in; `None` where the address is of the other family.
+    /// Returns the network with this mask that contains the address, or `None` if the address family differs.
     pub(super) fn of(self, address: IpAddr) -> Option<Network> {
         let address = address.to_canonical();
         let Block { mask, v4 } = self;
@@ -32,10 +31,7 @@ impl Network {
         Block { mask: self.mask, v4: self.v4 }
     }
 
-    /// Reads `192.0.2.0/24` or `192.0.2.1`.
-    ///
-    /// # Errors
-    /// When it is neither an address nor a CIDR block.
+    /// Parses a CIDR block such as `192.0.2.0/24`, or a single address such as `192.0.2.1`.
     pub fn parse(text: &str) -> Result<Self, PolicyError> {
         let wrong = || PolicyError::Address(text.to_owned());
         let (address, prefix) = match text.split_once('/') {
@@ -56,7 +52,7 @@ impl Network {
         Ok(Network { bits: bits & mask, mask, v4: address.is_ipv4() })
     }
 
-    /// Whether the address lies in the block. An IPv4 address mapped into IPv6 counts as what it is.
+    /// Returns true if the address is in the block. An IPv4-mapped IPv6 address is treated as IPv4.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
         self.block().of(address) == Some(*self)

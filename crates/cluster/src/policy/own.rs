@@ -1,10 +1,10 @@
-//! What credentials may say beside a name: rules of their own, and the fields of a certificate.
+//! Authorization data that credentials can carry: ACL rules and certificate subject fields.
 
 use super::rule::Rule;
 use super::{Action, Effect, Policy, PolicyError, RetainCondition};
 use serde::{Deserialize, Serialize};
 
-/// Rules that came with an account's credentials, compiled once. They are asked before the cluster's policies.
+/// The compiled rules that came with a user's credentials. They are evaluated before the cluster's policies.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OwnRules {
     pub(super) rules: Vec<Rule>,
@@ -12,10 +12,9 @@ pub struct OwnRules {
 }
 
 impl OwnRules {
-    /// Compiles them, in order. The names are what an explanation shows.
+    /// Compiles the rules in order. Their names appear when a decision is explained.
     ///
-    /// # Errors
-    /// With the first thing that is wrong; credentials with an unusable rule are to be refused, not used without it.
+    /// Returns the first error. The caller must then reject the credentials instead of ignoring the invalid rule.
     pub fn compile(policies: &[Policy]) -> Result<Self, PolicyError> {
         let rules = policies.iter().map(Rule::compile).collect::<Result<_, _>>()?;
         let of_subscriptions =
@@ -23,18 +22,15 @@ impl OwnRules {
         Ok(OwnRules { rules, of_subscriptions })
     }
 
-    /// Those that decide on subscriptions, as they were given. A persistent session is stored with them.
+    /// Returns the uncompiled rules that apply to subscriptions. They are stored with a persistent session.
     #[must_use]
     pub fn of_subscriptions(&self) -> &[Policy] {
         &self.of_subscriptions
     }
 
-    /// Compiles the ACL claim of a token; its entries are named `acl[0]`, `acl[1]`, ….
-    ///
-    /// # Errors
-    /// As [`OwnRules::compile`].
+    /// Compiles a token's ACL claim and names its entries `acl[0]`, `acl[1]`, …. Fails like [`OwnRules::compile`].
     pub fn of_claims(claims: &[AclClaim]) -> Result<Self, PolicyError> {
-        // No topics would mean every topic, which a token has to say.
+        // An empty topic list would match every topic. A token must grant that explicitly.
         if claims.iter().any(|claim| claim.action != ClaimedAction::Connect && claim.topics.to_vec().is_empty()) {
             return Err(PolicyError::NoTopic);
         }
@@ -43,7 +39,7 @@ impl OwnRules {
     }
 }
 
-/// One entry of a token's ACL claim, in the form that EMQX made known:
+/// One entry of a token's ACL claim, in EMQX's format:
 /// `{"permission":"allow","action":"publish","topics":["home/${clientid}/#"],"qos":[0,1],"retain":false}`.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -118,7 +114,7 @@ impl AclClaim {
     }
 }
 
-/// What the subject of a client's verified certificate says, for the variables `${Certificate.Subject.…}`.
+/// The subject fields of a client's verified certificate, used for the `${Certificate.Subject.…}` variables.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct CertificateFields {
     /// `CN`.

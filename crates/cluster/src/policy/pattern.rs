@@ -1,35 +1,31 @@
-//! Patterns of client ids and user names, and the matching that topic patterns share with them.
+//! Client id and user name patterns, and the parser and matcher that topic patterns also use.
 
 use super::variable::{Values, Variable};
 use super::{PATTERN_BYTES_MAX, PolicyError};
 
-/// A piece of a pattern.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Part {
-    /// These bytes.
     Literal(Box<str>),
-    /// The request's value; never read as a pattern, whatever it holds.
+    /// Matches a value from the request literally, even if the value contains wildcards.
     Variable(Variable),
-    /// Any characters.
+    /// Matches any sequence of characters.
     Star,
-    /// Any one character.
     One,
-    /// One whole topic level.
     Level,
 }
 
-/// What a pattern may hold beside literals and `*`.
+/// The syntax that a pattern supports in addition to literals and `*`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Syntax {
-    /// Variables.
+    /// Supports variables.
     Text,
-    /// Variables, and `+` as a wildcard, in the pattern and in the text.
+    /// Supports variables, and treats `+` as a wildcard in both the pattern and the matched text.
     Topic,
-    /// `?` for one character; no variables.
+    /// Supports `?` for one character, but no variables.
     Glob,
 }
 
-/// Splits a pattern into its parts. A `#` is not among them: topic patterns take care of theirs before.
+/// Splits a pattern into tokens. For a topic pattern, the caller must first strip a trailing `#`.
 pub(super) fn parse(pattern: &str, syntax: Syntax) -> Result<Vec<Part>, PolicyError> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(PolicyError::PatternLength);
@@ -77,16 +73,16 @@ fn push_literal(parts: &mut Vec<Part>, literal: &mut String) {
     }
 }
 
-/// Whether the parts match the whole text, or, where `below` is set, the whole text or a prefix of it that ends before
-/// a `/`. Allocates nothing; in the worst case the work is the product of both lengths.
+/// Returns true if the tokens match the whole text. With `below`, a prefix that ends before a `/` also matches. Does
+/// not allocate; the worst-case cost is the product of both lengths.
 ///
-/// In a topic filter as text, `+` and `#` stand for all that they match: no literal equals them, only a part that
-/// matches as much does.
+/// If the text is a topic filter, its `+` and `#` never equal a literal. Only a token that is at least as general
+/// matches them.
 pub(super) fn matches(parts: &[Part], below: bool, text: &str, values: Values<'_>, syntax: Syntax) -> bool {
     let text = text.as_bytes();
     let (mut part, mut at) = (0, 0);
-    // The last star passed: the part behind it, and how far it reaches in the present attempt. Earlier stars need no
-    // second attempt, since the parts between two stars are best matched as early as possible.
+    // The backtracking point: the token after the last star, and the offset up to which that star currently matches.
+    // Earlier stars need no backtracking, because the earliest match of the tokens between two stars is always best.
     let mut star: Option<(usize, usize)> = None;
     loop {
         let rest = text.get(at..).unwrap_or(&[]);
@@ -123,13 +119,14 @@ pub(super) fn matches(parts: &[Part], below: bool, text: &str, values: Values<'_
     }
 }
 
-/// Length of the level that begins here; a `#` is more than one level.
+/// Returns the length of the topic level at the start of `rest`, or `None` if it contains `#`, which spans several
+/// levels.
 fn level_of(rest: &[u8]) -> Option<usize> {
     let length = rest.iter().position(|b| *b == b'/').unwrap_or(rest.len());
     (!rest[..length].contains(&b'#')).then_some(length)
 }
 
-/// Length of the character that begins here; the text is UTF-8.
+/// Returns the length of the UTF-8 character at the start of `rest`.
 fn one_character(rest: &[u8]) -> Option<usize> {
     let first = rest.first()?;
     Some(match first.leading_ones() {
@@ -138,7 +135,7 @@ fn one_character(rest: &[u8]) -> Option<usize> {
     })
 }
 
-/// A pattern of client ids or user names: literals, variables and `*`.
+/// A client id or user name pattern, made of literals, variables and `*`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct TextPattern {
     parts: Vec<Part>,
@@ -156,7 +153,7 @@ impl TextPattern {
         matches(&self.parts, false, text, values, Syntax::Text)
     }
 
-    /// A pattern without variables, in which `?` stands for one character.
+    /// Parses a pattern without variables, in which `?` matches one character.
     pub(super) fn glob(pattern: &str) -> Result<Self, PolicyError> {
         if pattern.is_empty() {
             return Err(PolicyError::PatternLength);
@@ -168,7 +165,6 @@ impl TextPattern {
         self.parts == [Part::Star]
     }
 
-    /// The one text that it matches, where there is only one.
     pub(super) fn exact(&self) -> Option<&str> {
         match self.parts.as_slice() {
             [Part::Literal(text)] => Some(text),
@@ -176,7 +172,6 @@ impl TextPattern {
         }
     }
 
-    /// What every text begins with that it matches; `None` where that is nothing.
     pub(super) fn beginning(&self) -> Option<&str> {
         match self.parts.first() {
             Some(Part::Literal(text)) => Some(text),

@@ -1,34 +1,31 @@
-//! What policies are asked about.
+//! The input to an authorization check.
 
 use super::{Action, CertificateFields, OwnRules};
 use crate::Role;
 use rollcall_types::QoS;
 use std::net::IpAddr;
 
-/// What somebody wants to do.
+/// A connect, publish or subscribe to authorize.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Request<'a> {
-    /// To do what.
     pub action: Action,
-    /// Topic of a publish, filter of a subscription (`$share/…` included); empty for `connect`. Valid by MQTT.
+    /// The topic of a publish or the filter of a subscription, including any `$share/…` prefix. It must be valid in
+    /// MQTT. It is empty for `connect`.
     pub resource: &'a str,
-    /// The client id. Only `connect` may go without: then some `connect` rule that matches account and address must
-    /// allow it, and none that needs no client id may deny it first.
+    /// Only `connect` may omit the client id. The request is then allowed if a `connect` rule allows the user and
+    /// address, and no earlier rule denies them for all client ids.
     pub client_id: Option<&'a str>,
-    /// The account's name; empty when anonymous.
+    /// Empty for an anonymous client.
     pub username: &'a str,
-    /// The account's role; only the built-in rules look at it.
+    /// The user's role. Only the built-in rules use it.
     pub role: Role,
-    /// Where the client is.
     pub ip: IpAddr,
     /// QoS of the publish or subscription.
     pub qos: QoS,
     /// RETAIN flag of the publish.
     pub retain: bool,
-    /// Policies do not apply to the account.
+    /// True if policies do not apply to the user.
     pub superuser: bool,
-    /// The rules that came with the account's credentials.
     pub own_rules: Option<&'a OwnRules>,
-    /// What the client's certificate says.
     pub certificate: Option<&'a CertificateFields>,
 }

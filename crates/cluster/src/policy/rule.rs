@@ -1,4 +1,4 @@
-//! One policy made ready: which requests it matches.
+//! A single compiled policy and its matching logic.
 
 use super::network::Network;
 use super::pattern::TextPattern;
@@ -12,7 +12,7 @@ use std::net::IpAddr;
 pub(super) struct Rule {
     pub(super) name: Box<str>,
     pub(super) effect: Effect,
-    /// It is [`Policy::default_policy`], which decides by more than a policy can say.
+    /// True for [`Policy::default_policy`], which has special behavior that its fields cannot express.
     pub(super) is_default: bool,
     pub(super) actions: [bool; 3],
     pub(super) username: Option<TextPattern>,
@@ -20,7 +20,7 @@ pub(super) struct Rule {
     pub(super) network: Option<Network>,
     qos: [bool; 3],
     retain: RetainCondition,
-    /// Empty: every topic.
+    /// An empty list matches every topic.
     pub(super) resources: Vec<TopicPattern>,
 }
 
@@ -92,8 +92,8 @@ impl Rule {
             }
     }
 
-    /// Whether it may decide about an account that connects as whichever client: it allows it as some, or denies it as
-    /// any. Of an account pattern that needs the client id nobody can say whether it matches: it decides nothing.
+    /// Returns true if the rule matches a connect request without a client id: it allows some client id, or denies all
+    /// of them. A user name pattern that refers to the client id cannot be evaluated and never matches.
     pub(super) fn decides_for_account(&self, username: &str, ip: IpAddr, values: Values<'_>) -> bool {
         let for_account = |pattern: &TextPattern| !pattern.needs_client_id() && pattern.matches(username, values);
         self.actions[Action::Connect as usize]

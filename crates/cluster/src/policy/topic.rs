@@ -1,25 +1,25 @@
-//! Topic patterns: does one cover all that a topic or filter stands for, or does it at least touch it?
+//! Topic patterns, and the checks whether a pattern fully covers or only overlaps a topic or filter.
 
 use super::PolicyError;
 use super::pattern::{self, Part, Syntax};
 use super::variable::Values;
 
-/// What topics begin with.
+/// The prefix that all topics matching a pattern share.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Beginning<'a> {
-    /// This first level.
+    /// A literal first level.
     Level(&'a str),
-    /// The client's own id, which may have several levels, or be a part of the first.
+    /// The request's client id, which may span several levels or be only a part of the first level.
     ClientId,
-    /// The same of its account's name.
+    /// The request's user name, which may also span several levels or be only a part of the first level.
     Username,
 }
 
-/// A resource of a policy.
+/// A parsed entry of a policy's `resources`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct TopicPattern {
     parts: Vec<Part>,
-    /// The pattern ended in `/#` or `/*`: the level above and everything below match too.
+    /// True if the pattern ends in `/#` or `/*`, so that it matches the parent level and everything below it.
     below: bool,
 }
 
@@ -38,7 +38,6 @@ impl TopicPattern {
         Ok(TopicPattern { parts: pattern::parse(above, Syntax::Topic)?, below })
     }
 
-    /// What all topics begin with that it matches, where there is such a thing.
     pub(super) fn beginning(&self) -> Option<Beginning<'_>> {
         match self.parts.as_slice() {
             [Part::Literal(text), rest @ ..] => match text.split_once('/') {
@@ -52,24 +51,25 @@ impl TopicPattern {
         }
     }
 
-    /// Whether every topic that this topic or filter stands for matches. What begins with `$` is covered only by a
-    /// pattern that spells out its beginning: neither by a wildcard nor by a value that a client chose. Of a pattern
-    /// with a `+` behind a `*` the answer may be no where yes would be right too.
+    /// Returns true if the pattern matches every topic that the topic or filter matches.
+    ///
+    /// A topic that starts with `$` is covered only by a pattern that starts with a literal, not with a wildcard or a
+    /// value chosen by the client. A pattern with a `+` after a `*` can give a false negative.
     pub(super) fn covers(&self, filter: &str, values: Values<'_>) -> bool {
         if filter.starts_with('$') && matches!(self.parts.first(), Some(Part::Star | Part::Level | Part::Variable(_))) {
             return false;
         }
         let matches = |text: &str| pattern::matches(&self.parts, self.below, text, values, Syntax::Topic);
         match filter {
-            // Every topic has a first level, if only an empty one.
+            // Every topic has a first level, which may be empty.
             "#" => matches("+") && matches("+/#"),
             "/#" => matches("/+") && matches("/+/#"),
-            // A filter `a/#` also stands for the topic `a`.
+            // The filter `a/#` also matches the topic `a`.
             _ => matches(filter) && filter.strip_suffix("/#").is_none_or(matches),
         }
     }
 
-    /// Whether a topic exists that both this pattern and the topic or filter stand for.
+    /// Returns true if some topic matches both this pattern and the topic or filter.
     pub(super) fn touches(&self, filter: &str, values: Values<'_>) -> bool {
         if filter.bytes().any(|b| matches!(b, b'+' | b'#')) {
             Reading::of(self, values).is_some_and(|reading| reading.touches(filter))
@@ -79,7 +79,6 @@ impl TopicPattern {
     }
 }
 
-/// One step of a pattern read as an automaton.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
     Byte(u8),
@@ -87,24 +86,24 @@ enum Step {
     LevelRun,
 }
 
-/// A pattern being read along a filter with wildcards: which positions may have been reached. Subscriptions with
-/// wildcards that meet a denying rule are rare enough to allocate here.
+/// A nondeterministic automaton that runs a pattern against a wildcard filter. It allocates, which is acceptable
+/// because wildcard subscriptions are rarely checked against a deny rule.
 struct Reading {
     steps: Vec<Step>,
     below: bool,
-    /// One for each step, one for the end, one for "below the end".
+    /// The reachable states: one per step, one for the end of the pattern, and one for the levels below the end.
     reached: Vec<bool>,
 }
 
 impl Reading {
-    /// `None` where a variable has no value: such a pattern matches nothing.
+    /// Builds the automaton. Returns `None` if a variable has no value, because such a pattern matches nothing.
     fn of(pattern: &TopicPattern, values: Values<'_>) -> Option<Self> {
         let mut steps = Vec::new();
         for part in &pattern.parts {
             match part {
                 Part::Literal(text) => steps.extend(text.bytes().map(Step::Byte)),
                 Part::Variable(variable) => steps.extend(values.of(*variable)?.bytes().map(Step::Byte)),
-                // A topic pattern has none of single characters.
+                // Topic patterns never contain a single-character wildcard.
                 Part::Star | Part::One => steps.push(Step::AnyRun),
                 Part::Level => steps.push(Step::LevelRun),
             }
@@ -117,18 +116,19 @@ impl Reading {
     }
 
     fn touches(mut self, filter: &str) -> bool {
-        // Topics cannot hold wildcard characters, so that a value with one makes the pattern match nothing.
+        // Topics cannot contain wildcard characters, so a variable value with one makes the pattern match nothing.
         if self.steps.iter().any(|step| matches!(step, Step::Byte(b'+' | b'#'))) {
             return false;
         }
-        // A filter that begins with a wildcard stands for no topic that begins with `$` (MQTT-4.7.2-1).
+        // A filter that starts with a wildcard matches no topic that starts with `$` (MQTT-4.7.2-1).
         if !filter.starts_with('$') && self.steps.first() == Some(&Step::Byte(b'$')) {
             return false;
         }
         if filter == "#" {
             return true;
         }
-        // Of one level alone the pattern would leave only the empty topic, which is none (MQTT-4.7.3-1).
+        // The only single-level topic that this pattern could match is the empty topic, which is invalid
+        // (MQTT-4.7.3-1).
         if filter == "+" && self.steps.is_empty() {
             return false;
         }
@@ -150,7 +150,7 @@ impl Reading {
             return true;
         }
         if everything_below {
-            // Every position can still reach the end by some topic.
+            // From any reachable state, some topic leads to the end of the pattern.
             self.read(b'/');
             return self.reached.contains(&true);
         }
@@ -165,7 +165,7 @@ impl Reading {
         self.reached[self.end()] || self.reached[self.end() + 1]
     }
 
-    /// A run may be empty.
+    /// Marks the states after reachable wildcards as reachable, because a wildcard can match zero bytes.
     fn skip_empty_runs(&mut self) {
         for (place, step) in self.steps.iter().enumerate() {
             if self.reached[place] && matches!(step, Step::AnyRun | Step::LevelRun) {
@@ -190,7 +190,7 @@ impl Reading {
         self.skip_empty_runs();
     }
 
-    /// Reads any number of any characters but `/`. Positions only move forward, so that one pass reaches all.
+    /// Consumes any sequence of characters except `/`. Transitions only go forward, so one pass reaches all states.
     fn read_any_level(&mut self) {
         for place in 0..self.steps.len() {
             let passes = !matches!(self.steps[place], Step::Byte(b'/'));

@@ -1,17 +1,17 @@
-//! Variables of patterns, `${…}`: what a request fills in.
+//! Pattern variables (`${…}`), which take their values from the request.
 
 use super::CertificateFields;
 
-/// The longest offset in a substring; a pattern that wants more matches nothing anyway.
+/// The largest substring offset. MQTT strings are never longer, so a larger offset could not match.
 const OFFSET_MAX: u32 = 65_535;
 
-/// A field of the request, or a part of it.
+/// A field of the request, or a substring of that field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Variable {
     field: Field,
-    /// In characters.
+    /// The start offset in characters.
     from: u32,
-    /// Exclusive, in characters; none means to the end.
+    /// The exclusive end offset in characters. `None` means the end of the value.
     to: Option<u32>,
 }
 
@@ -27,7 +27,6 @@ enum Field {
     SerialNumber,
 }
 
-/// The values for one request.
 #[derive(Clone, Copy)]
 pub(super) struct Values<'a> {
     pub(super) client_id: &'a str,
@@ -36,7 +35,8 @@ pub(super) struct Values<'a> {
 }
 
 impl Variable {
-    /// By what stands between the braces: `ClientId`, `Username.substring(4)`, `Certificate.Subject.CommonName`, ….
+    /// Parses the text between the braces, such as `ClientId`, `Username.substring(4)` or
+    /// `Certificate.Subject.CommonName`.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (name, from, to) = match text.split_once(".substring(") {
             None => (text, 0, None),
@@ -72,12 +72,10 @@ impl Variable {
         self.field == Field::ClientId
     }
 
-    /// The client id, and nothing left out.
     pub(super) fn is_client_id(self) -> bool {
         self == Variable { field: Field::ClientId, from: 0, to: None }
     }
 
-    /// The account's name, and nothing left out.
     pub(super) fn is_username(self) -> bool {
         self == Variable { field: Field::Username, from: 0, to: None }
     }
@@ -89,8 +87,8 @@ fn offset(digits: &str) -> Option<u32> {
 }
 
 impl<'a> Values<'a> {
-    /// `None` where the request has no such value, or it is shorter than the part that is asked for: then the pattern
-    /// matches nothing.
+    /// Returns the variable's value. Returns `None` if the request lacks the field or the substring is out of range;
+    /// the pattern then matches nothing.
     pub(super) fn of(&self, variable: Variable) -> Option<&'a str> {
         let of_certificate = |field: fn(&CertificateFields) -> Option<&str>| self.certificate.and_then(field);
         let value = match variable.field {
@@ -112,7 +110,7 @@ impl<'a> Values<'a> {
     }
 }
 
-/// Where the character of that number begins; its end counts.
+/// Converts a character offset to a byte offset. The end of the text is a valid offset.
 fn byte_offset(text: &str, characters: u32) -> Option<usize> {
     let ends = text.char_indices().map(|(at, _)| at).chain([text.len()]);
     ends.into_iter().nth(characters as usize)

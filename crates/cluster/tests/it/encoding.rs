@@ -53,5 +53,5 @@ fn a_policy_reads_as_it_is_written_in_the_configuration() {
     assert_eq!(policy.qos, [0, 1, 2], "left out, it means every QoS");
     assert_eq!((policy.resources.len(), policy.client_id.as_deref(), policy.ip.as_deref()), (0, None, None));
     let refused = serde_json::from_str::<Policy>(r#"{"name":"p","effect":"allow","actions":["pub"],"retain":4}"#);
-    assert!(refused.unwrap_err().to_string().contains("retain is 1"));
+    assert!(refused.unwrap_err().to_string().contains("retain must be 1"));
 }

@@ -291,7 +291,7 @@ fn an_acknowledgement_that_arrives_after_its_own_lease_starts_nothing() {
 fn terms_out_of_range_are_refused_with_a_sentence() {
     assert!(LeaseTerms::new(LEASE_MS_MIN - 1).is_err());
     let sentence = LeaseTerms::new(LEASE_MS_MAX + 1).unwrap_err().to_string();
-    assert_eq!(sentence, "lease_ms must lie between 250 and 25000, it is 25001");
+    assert_eq!(sentence, "lease_ms must be between 250 and 25000, but is 25001");
 }
 
 proptest! {

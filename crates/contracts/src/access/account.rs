@@ -1,67 +1,63 @@
-//! An authenticated account: the name, and all that the credentials said beside it.
-//!
-//! What does not belong here: how credentials are verified, and what the account may do.
+//! An authenticated user: its name, its role and the other attributes that came with its credentials.
 
 use crate::{ClientCertificate, FINGERPRINT_BYTES};
 use rollcall_cluster::{CertificateFields, OwnRules};
 use rollcall_types::ClusterTime;
 use std::sync::Arc;
 
-/// What an account may do on the management API; `Client` may only use the data plane.
+/// A user's permission level on the management API. `Client` may only use the data plane.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub enum Role {
-    /// Devices and back ends: MQTT and the status query, as policies allow.
+    /// Devices and back ends, which may use MQTT and the status query as the policies allow.
     Client,
-    /// Reads the management API.
+    /// May read the management API.
     Viewer,
-    /// Operates: kick, drain.
+    /// May also kick clients and drain nodes.
     Operator,
-    /// Everything.
+    /// May use the whole management API.
     Admin,
 }
 
-/// Who vouches for an account.
+/// How a user was authenticated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum AccountOrigin {
-    /// Nobody: no credentials were presented.
+    /// The client presented no credentials.
     Anonymous,
-    /// A user that the cluster stores. When it is deleted, its connections end.
+    /// A user stored in the cluster. Deleting the user closes its connections.
     StoredUser,
-    /// An authenticator beside the stored users: a certificate, a signed token, an HTTP service.
+    /// Authenticated by a certificate, a signed token or an HTTP service.
     External,
-    /// An API token of the management API.
+    /// Authenticated by a management API token.
     ApiToken,
 }
 
-/// An authenticated account. Holds no secret.
+/// An authenticated user. Contains no secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Account {
-    /// User name; empty when anonymous.
+    /// Empty for an anonymous client.
     pub username: String,
-    /// Its role.
     pub role: Role,
-    /// Who vouches for it.
     pub origin: AccountOrigin,
-    /// For a stored user: [`crate::Admission::last_deletion`] of its name when it authenticated. A later deletion ends the
-    /// account, even if a user of that name exists again.
+    /// For a stored user, the value of [`crate::Admission::last_deletion`] at authentication. A later deletion
+    /// invalidates this `Account`, even if a user with the same name is created again.
     pub created_after: Option<ClusterTime>,
-    /// Policies do not apply to it; only what nobody may do stays refused.
+    /// A superuser bypasses policies, but not the restrictions that apply to every client.
     pub superuser: bool,
-    /// Rules that came with the credentials (a token's ACL claim), compiled once. They are asked before the cluster's
-    /// policies, and the first match decides.
+    /// Precompiled rules from the credentials (a token's ACL claim). They are evaluated before the cluster's policies,
+    /// and the first match decides.
     pub own_rules: Option<Arc<OwnRules>>,
-    /// What the client's verified certificate says of it, for variables in policies and for binding client ids.
+    /// Fields of the verified client certificate, used for policy variables and client id binding.
     pub certificate: Option<Arc<CertificateFields>>,
-    /// Fingerprint of the registered certificate that it rests on, where it does: the connection ends when that counts no
-    /// more.
+    /// Fingerprint of the registered certificate that authenticated the user, if any. The connection is closed when
+    /// that certificate is no longer active.
     pub registered_certificate: Option<[u8; FINGERPRINT_BYTES]>,
-    /// When the credentials expire, in milliseconds since the Unix epoch on the wall clock; `None` for never. The
-    /// connection ends then with `authentication_expired`.
+    /// When the credentials expire, in wall-clock milliseconds since the Unix epoch; `None` for never. At that time the
+    /// connection is closed with `authentication_expired`.
     pub expires_at_ms: Option<u64>,
 }
 
 impl Account {
-    /// An account that an authenticator beside the stored users vouches for, with nothing said beside its name.
+    /// Creates an externally authenticated user with no optional attributes.
     #[must_use]
     pub fn new(username: impl Into<String>, role: Role) -> Self {
         Account {
@@ -77,13 +73,12 @@ impl Account {
         }
     }
 
-    /// The account of a user that the cluster stores.
     #[must_use]
     pub fn of_user(username: impl Into<String>, role: Role) -> Self {
         Account { origin: AccountOrigin::StoredUser, ..Account::new(username, role) }
     }
 
-    /// The same account of a client that showed this certificate, unless it has one already.
+    /// Adds the fields of the client certificate, unless the user already has certificate fields.
     #[must_use]
     pub fn with_certificate(self: Arc<Self>, certificate: Option<&Arc<ClientCertificate>>) -> Arc<Self> {
         match certificate {
@@ -94,7 +89,6 @@ impl Account {
         }
     }
 
-    /// The account of whoever presented nothing.
     #[must_use]
     pub fn anonymous() -> Self {
         Account { origin: AccountOrigin::Anonymous, ..Account::new("", Role::Client) }

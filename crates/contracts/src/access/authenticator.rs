@@ -1,89 +1,84 @@
-//! One link in the chain of authenticators: what a client presents, and what may be said of it.
+//! The interface of one authenticator in the authentication chain.
 //!
-//! What does not belong here: the order of the chain, limits on guessing, and stored users (`admission`); how credentials
-//! are verified (`authenticators`).
+//! The `admission` crate orders the chain, throttles failed attempts and checks stored users. The `authenticators`
+//! crate implements this interface.
 
 use crate::{Account, ClientCertificate, SourceAddress};
 use async_trait::async_trait;
 use std::{fmt, sync::Arc, time::Duration};
 
-/// What a client presents in its CONNECT. Nothing of it is proved.
+/// The unverified credentials from a client's CONNECT packet.
 #[derive(Clone, Copy)]
 pub struct Presented<'a> {
-    /// Client id; an assigned one where the client left it to the broker.
+    /// Assigned by the broker if the client sent an empty id.
     pub client_id: &'a str,
-    /// User name.
     pub username: Option<&'a str>,
-    /// Password, or whatever stands in its place.
+    /// A password, or a token sent in the password field.
     pub password: Option<&'a [u8]>,
-    /// Where it comes from.
     pub source: SourceAddress,
-    /// The certificate it showed: signed by an authority of this node, and the client holds its key.
+    /// The client certificate. The TLS handshake verified that a trusted CA signed it and that the client holds its
+    /// key.
     pub certificate: Option<&'a Arc<ClientCertificate>>,
-    /// User properties of its CONNECT, by name.
+    /// The user properties of the CONNECT packet, as name-value pairs.
     pub user_properties: &'a [(String, String)],
 }
 
 impl fmt::Debug for Presented<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A user name may be a token.
-        f.debug_struct("Presented").field("client_id", &self.client_id).finish_non_exhaustive()
+        // The username is omitted because it may be a token.
+        f.debug_struct("PresentedCredentials").field("client_id", &self.client_id).finish_non_exhaustive()
     }
 }
 
-/// What an authenticator says.
+/// The decision of one authenticator. Every result except `NotMine` ends the authentication chain.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// The client acts for this account; nobody else is asked.
+    /// The client is authenticated as this user.
     Accepted(Arc<Account>),
-    /// The credentials are of this authenticator's kind and do not hold; nobody else is asked.
+    /// The authenticator handles this kind of credentials, and they are invalid.
     Refused,
-    /// They were right, and their time is over: no guess. Nobody else is asked.
+    /// The credentials were valid but have expired. This does not count as a guessing attempt.
     Expired,
-    /// Not of its kind: the next one is asked.
+    /// The authenticator does not handle this kind of credentials, so the next one is tried.
     NotMine,
 }
 
-/// An authenticator cannot say now: the client is asked to retry, and nobody else is asked.
+/// The authenticator cannot decide at the moment. The chain stops, and the client is told to retry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the authenticator cannot say now")]
+#[error("the authenticator is temporarily unavailable")]
 pub struct CannotSay;
 
-/// How an authenticator fares. Nothing of it is secret.
+/// The status of an authenticator. Contains no secrets.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AuthenticatorHealth {
-    /// It cannot say yet, since it has no keys.
+    /// The authenticator has not fetched any keys yet, so it cannot authenticate clients.
     pub waits: bool,
-    /// How old the keys are that it fetched.
+    /// Time since the keys were fetched.
     pub keys_age: Option<Duration>,
-    /// What went wrong at its last try, and how long ago; `None` when that went well.
+    /// The error of the last attempt and its age; `None` if the last attempt succeeded.
     pub fault: Option<(String, Duration)>,
 }
 
-/// An authenticator in its place, to be shown.
+/// An entry of the authentication chain, for display to operators.
 #[derive(Clone)]
 pub struct ConfiguredAuthenticator {
-    /// The name that configuration and metrics know it by.
+    /// The name used in the configuration and in metrics.
     pub name: &'static str,
-    /// What it goes by: `password`, `token`, `certificate`, `service`.
+    /// One of `password`, `token`, `certificate` and `service`.
     pub kind: &'static str,
-    /// `None` where it rests on the stored users alone.
+    /// `None` for an entry that only checks the stored users.
     pub asked: Option<Arc<dyn Authenticator>>,
 }
 
-/// One authenticator.
+/// Verifies one kind of client credentials.
 #[async_trait]
 pub trait Authenticator: Send + Sync + 'static {
-    /// The name that configuration and metrics know it by.
+    /// Returns the name used in the configuration and in metrics.
     fn name(&self) -> &'static str;
 
-    /// Whose credentials are these? The caller bounds how long it waits, and may give up at any time.
-    ///
-    /// # Errors
-    /// When it cannot say now.
+    /// Verifies the credentials. The caller sets the timeout and may cancel the call at any time.
     async fn authenticate(&self, presented: &Presented<'_>) -> Result<Verdict, CannotSay>;
 
-    /// How it fares.
     fn health(&self) -> AuthenticatorHealth {
         AuthenticatorHealth::default()
     }

@@ -1,29 +1,28 @@
-//! What a client's verified certificate says. The handshake proved that the client holds its key, and that an authority of
-//! this node signed it; which account it stands for is for an authenticator to say.
+//! A verified client certificate. The TLS handshake proved that the client holds its key and that a CA trusted by this
+//! node signed it. An authenticator maps the certificate to a user.
 
 use rollcall_cluster::CertificateFields;
 use std::sync::Arc;
 
-/// Bytes of a certificate's fingerprint (SHA-256).
+/// Length of a certificate's SHA-256 fingerprint.
 pub const FINGERPRINT_BYTES: usize = 32;
 
-/// One certificate of a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClientCertificate {
-    /// SHA-256 over its DER: what it is known by.
+    /// SHA-256 of the DER encoding, which identifies the certificate.
     pub fingerprint: [u8; FINGERPRINT_BYTES],
-    /// Its serial number in lower-case hexadecimal digits, two for each byte.
+    /// The serial number in lower-case hexadecimal, two digits per byte.
     pub serial: String,
-    /// Fields of its subject.
+    /// Fields of the certificate's subject.
     pub fields: Arc<CertificateFields>,
-    /// Its whole subject (RFC 4514), the most specific part first; empty when it has none.
+    /// The full subject (RFC 4514), most specific part first; empty if there is no subject.
     pub distinguished_name: String,
-    /// DNS names, mail addresses, URIs and IP addresses it was made for, in its order.
+    /// Subject alternative names (DNS names, email addresses, URIs and IP addresses) in certificate order.
     pub alternative_names: Vec<String>,
-    /// SHA-256 over the DER of the registered authority that signed it, where one did.
+    /// Fingerprint of the issuing CA, if that CA is registered in the cluster.
     pub authority: Option<[u8; FINGERPRINT_BYTES]>,
-    /// Seconds since the Unix epoch from which on it counts.
+    /// Start of the validity period, in seconds since the Unix epoch.
     pub not_before_s: u64,
-    /// Seconds since the Unix epoch after which it counts no more.
+    /// End of the validity period, in seconds since the Unix epoch.
     pub not_after_s: u64,
 }

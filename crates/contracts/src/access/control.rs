@@ -1,35 +1,32 @@
-//! Users, policies, block rules and tokens, as the management API reads and changes them.
+//! The interface through which the management API reads and changes users, policies, block rules and tokens.
 
 use async_trait::async_trait;
 use rollcall_cluster::{ClusterOutcome, ClusterState, Condition, ManagedChange, ScramKeys, TOKEN_HASH_BYTES};
 use rollcall_types::ClusterTime;
 use std::fmt;
 
-/// A change that somebody asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AskedChange {
-    /// Name of the account.
+    /// Name of the user that requests the change.
     pub by: String,
-    /// Address it came from.
+    /// The requester's network address.
     pub source: String,
-    /// Under which condition.
+    /// The precondition for applying the change.
     pub only_if: Condition,
-    /// What changes.
     pub change: ManagedChange,
 }
 
-/// No quorum answered in time: whether a change was made is unknown.
+/// No quorum responded in time. The change may or may not have been applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("no quorum answered in time")]
+#[error("no quorum responded in time")]
 pub struct ChangeUnavailable;
 
-/// A token just made. What its holder presents is shown once and never again.
+/// A newly generated API token. The plaintext token is shown only once.
 pub struct IssuedToken {
-    /// Its id.
     pub id: String,
-    /// All of it, as its holder presents it.
+    /// The complete token, as its holder sends it.
     pub presented: String,
-    /// What is stored of its secret.
+    /// The hash of the token's secret. The secret itself is not stored.
     pub secret_hash: [u8; TOKEN_HASH_BYTES],
 }
 
@@ -39,12 +36,12 @@ impl fmt::Debug for IssuedToken {
     }
 }
 
-/// What is stored of a password.
+/// The stored form of a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct HashedPassword {
-    /// Its hash, a PHC string.
+    /// The hash in PHC string format.
     pub hash: String,
-    /// Its keys for SCRAM-SHA-256, where they are wanted.
+    /// The SCRAM-SHA-256 keys, if they are enabled.
     pub scram_keys: Option<ScramKeys>,
 }
 
@@ -54,28 +51,21 @@ impl fmt::Debug for HashedPassword {
     }
 }
 
-/// Reads and changes what the cluster group holds about access.
+/// Reads and changes the access control data in the cluster group.
 #[async_trait]
 pub trait AccessControl: Send + Sync + 'static {
-    /// Looks at the state as this node has it: changes made through other nodes may be on their way. Nothing changes it
-    /// meanwhile, so the look must be short. False when there is no cluster yet.
+    /// Calls the closure with this node's copy of the state, which may lack recent changes made through other nodes.
+    /// The closure blocks updates, so it must return quickly. Returns false if the cluster is not formed yet.
     fn look(&self, look: &mut dyn FnMut(&ClusterState)) -> bool;
 
-    /// Cluster time.
     fn now(&self) -> ClusterTime;
 
-    /// Has the change made by the cluster group's leader, and waits until this node knows of it.
-    ///
-    /// # Errors
-    /// When no quorum answered in time.
+    /// Submits the change to the cluster group's leader and waits until this node has applied it.
     async fn change(&self, asked: AskedChange) -> Result<ClusterOutcome, ChangeUnavailable>;
 
-    /// What is stored of a password.
-    ///
-    /// # Errors
-    /// When it cannot be computed now.
+    /// Computes the stored form of a password. Fails if the hash cannot be computed at the moment.
     async fn hash_password(&self, password: String) -> Result<HashedPassword, ChangeUnavailable>;
 
-    /// Makes a token, which counts once it is added.
+    /// Generates a token. The token is valid only after a change adds it to the cluster state.
     fn issue_token(&self) -> IssuedToken;
 }

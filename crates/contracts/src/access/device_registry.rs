@@ -1,44 +1,35 @@
-//! Registered certificates of devices, as an authenticator asks for them.
+//! The interface through which authenticators look up and register device certificates.
 
 use crate::{CannotSay, FINGERPRINT_BYTES};
 use async_trait::async_trait;
 use rollcall_cluster::DeviceCertificate;
 
-/// What happened to a certificate at a connect.
+/// What happened to a device certificate when its client connected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CertificateOutcome {
-    /// It was registered.
     Registered,
-    /// It was refused, since it does not count.
+    /// The certificate was rejected because it is not active.
     Rejected,
 }
 
-/// What the cluster holds about certificates of devices.
+/// The device certificates that are registered in the cluster.
 #[async_trait]
 pub trait DeviceRegistry: Send + Sync + 'static {
-    /// The certificate with this fingerprint, as this node knows it.
-    ///
-    /// # Errors
-    /// When this node has not caught up.
+    /// Looks up a certificate in this node's copy of the registry. Fails if this node has not caught up.
     fn device(&self, fingerprint: &[u8; FINGERPRINT_BYTES]) -> Result<Option<DeviceCertificate>, CannotSay>;
 
-    /// Whether it is active, and its authority too.
-    ///
-    /// # Errors
-    /// When this node has not caught up.
+    /// Returns true if both the certificate and its CA are active. Fails if this node has not caught up.
     fn counts(&self, fingerprint: &[u8; FINGERPRINT_BYTES]) -> Result<bool, CannotSay>;
 
-    /// Registers one, and waits until this node knows of it; false when it was registered already.
-    ///
-    /// # Errors
-    /// When it was not, as far as is known.
+    /// Registers a certificate and waits until this node has applied the change. Returns false if the certificate was
+    /// already registered, and fails if the registration was not confirmed.
     async fn register(
         &self,
         fingerprint: &[u8; FINGERPRINT_BYTES],
         device: DeviceCertificate,
     ) -> Result<bool, CannotSay>;
 
-    /// Publishes a certificate event. Never waits.
+    /// Publishes a certificate event. Never blocks.
     fn publish_event(
         &self,
         what: CertificateOutcome,
@@ -48,7 +39,7 @@ pub trait DeviceRegistry: Send + Sync + 'static {
     );
 }
 
-/// What a certificate is known by outside: its fingerprint in hexadecimal digits.
+/// Returns the public id of a certificate: its fingerprint in hexadecimal.
 #[must_use]
 pub fn certificate_id(fingerprint: &[u8]) -> String {
     fingerprint.iter().map(|byte| format!("{byte:02x}")).collect()

@@ -1,46 +1,44 @@
-//! Enhanced authentication (MQTT 5.0, 4.12) as the broker asks for it. Which packets carry the data, and in which order,
-//! is no matter of these traits.
+//! The broker's interface to enhanced authentication methods (MQTT 5.0, 4.12). The broker handles the packets and their
+//! order; these traits see only the authentication data.
 
 use crate::{Account, AuthError, ClientCertificate, SourceAddress};
 use async_trait::async_trait;
 use std::sync::Arc;
 
-/// Who begins an exchange. What a client says of itself proves nothing.
+/// The client that starts an authentication exchange. Its client id and username are unverified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuthenticatingClient {
-    /// Client id.
     pub client_id: String,
-    /// User name in CONNECT.
+    /// The username from the CONNECT packet.
     pub username: Option<String>,
-    /// Where it comes from.
     pub source: SourceAddress,
-    /// The certificate it showed, where one was asked for.
+    /// The TLS client certificate, if the listener requested one.
     pub certificate: Option<Arc<ClientCertificate>>,
 }
 
 /// One method of enhanced authentication.
 pub trait EnhancedAuthenticator: Send + Sync + 'static {
-    /// Its name, as clients send it.
+    /// Returns the method name that clients send.
     fn method(&self) -> &str;
 
-    /// Begins an exchange. Does no work yet: the client's first data come with the first step.
+    /// Starts an exchange without doing any work. The client's first data is passed to the first step.
     fn begin(&self, client: AuthenticatingClient) -> Box<dyn AuthenticationExchange>;
 }
 
-/// One exchange with one client. The caller bounds its rounds and its time; dropping it gives it up.
+/// An authentication exchange with one client. The caller limits the number of rounds and the duration. Dropping the
+/// exchange cancels it.
 #[async_trait]
 pub trait AuthenticationExchange: Send + 'static {
-    /// Takes what the client sent; empty when it sent no data.
+    /// Processes the client's authentication data, which is empty if the client sent none.
     async fn step(&mut self, data: &[u8]) -> AuthenticationStep;
 }
 
-/// What follows from the data of a client.
+/// The result of one round of an authentication exchange.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AuthenticationStep {
-    /// The client is to answer this.
+    /// A challenge that the client must respond to.
     Continue(Vec<u8>),
-    /// It proved to act for the account; the data are for the client and may be empty.
+    /// The client is authenticated as this user. The bytes are sent to the client and may be empty.
     Success(Arc<Account>, Vec<u8>),
-    /// It did not.
     Refused(AuthError),
 }

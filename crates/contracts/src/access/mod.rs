@@ -1,4 +1,4 @@
-//! Who may do what, and how much: permissions and quotas as the edges ask for them.
+//! Authentication, authorization and quota interfaces for the MQTT broker and the HTTP gateway.
 
 pub(crate) mod account;
 pub(crate) mod authenticator;
@@ -14,10 +14,10 @@ use rollcall_cluster::Action;
 use rollcall_types::{ClusterTime, QoS};
 use std::{net::IpAddr, sync::Arc};
 
-/// Where a request came from.
+/// The IP address that a request came from.
 pub type SourceAddress = IpAddr;
 
-/// The name under which a client tries: that of its account, or its client id where it gives none.
+/// Returns the name that a login attempt is counted under: the username, or the client id if there is no username.
 #[must_use]
 pub fn name_tried<'a>(username: Option<&'a str>, client_id: &'a str) -> &'a str {
     username.filter(|username| !username.is_empty()).unwrap_or(client_id)
@@ -26,64 +26,57 @@ pub fn name_tried<'a>(username: Option<&'a str>, client_id: &'a str) -> &'a str 
 /// Why credentials were not accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AuthError {
-    /// Missing, malformed or wrong.
-    #[error("user name or password wrong")]
+    /// The credentials are missing, malformed or wrong.
+    #[error("wrong username or password")]
     Rejected,
-    /// Right once, such as a token that has expired.
     #[error("the credentials have expired")]
     Expired,
-    /// Too many failures from this source; wait so many seconds.
+    /// Authentication failed too often from this source address.
     #[error("too many failed authentications; wait {retry_after_s} s")]
     TooManyFailures {
-        /// Seconds to wait, at least 1.
+        /// At least 1.
         retry_after_s: u32,
     },
-    /// The accounts cannot be read now.
-    #[error("accounts are not available")]
+    /// The user data cannot be read at the moment.
+    #[error("user data is temporarily unavailable")]
     Unavailable,
 }
 
-/// Verdict on the CONNECT permission.
+/// The result of the permission check for a CONNECT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConnectPermission {
-    /// Allowed.
     Allowed,
-    /// Denied by a policy, or by none allowing it.
+    /// A policy denies the connection, or no policy allows it.
     Denied,
     /// Denied by a block rule.
     Blocked,
 }
 
-/// Why a query (or message) is not admitted by the instance's quota.
+/// Why the instance's quota rejects a query or a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum QueryRefusal {
-    /// Over quota; wait for so long.
     OverQuota {
-        /// Milliseconds to wait, at least 1.
+        /// At least 1.
         retry_after_ms: u64,
     },
-    /// The node holds no valid grant.
+    /// The node holds no valid quota grant.
     NoGrant,
 }
 
-/// What the instance's rates other than that of messages are of.
+/// The packet types that have their own instance-wide rate limit, separate from the message rate.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub enum Rated {
-    /// CONNECT packets.
     Connects,
-    /// CONNECT packets that carry a will; each is one of [`Rated::Connects`] as well.
+    /// CONNECT packets that carry a will. Each also counts towards [`Rated::Connects`].
     WillConnects,
-    /// SUBSCRIBE packets.
     Subscribes,
-    /// UNSUBSCRIBE packets.
     Unsubscribes,
 }
 
 impl Rated {
-    /// All of them.
     pub const ALL: [Rated; 4] = [Rated::Connects, Rated::WillConnects, Rated::Subscribes, Rated::Unsubscribes];
 
-    /// The kind that metrics count a reached limit by.
+    /// Returns the label value that metrics use for this limit.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -95,60 +88,56 @@ impl Rated {
     }
 }
 
-/// What an account asks to do.
+/// An action to be authorized.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Asked<'a> {
-    /// To do what.
     pub action: Action,
-    /// As which client; only a connect may be asked for without: then as whichever.
+    /// May be `None` only for a connect, where it means any client id.
     pub client_id: Option<&'a str>,
-    /// Topic of a publish, filter of a subscription without its share; empty for a connect.
+    /// The topic of a publish, or the filter of a subscription without its `$share/group/` prefix. Empty for a connect.
     pub resource: &'a str,
     /// QoS of the publish or subscription.
     pub qos: QoS,
     /// RETAIN flag of the publish.
     pub retain: bool,
-    /// Where the client is.
     pub source: SourceAddress,
 }
 
 impl<'a> Asked<'a> {
-    /// To connect from there.
     #[must_use]
     pub fn connect(client_id: Option<&'a str>, source: SourceAddress) -> Self {
         Asked { action: Action::Connect, client_id, resource: "", qos: QoS::AtMostOnce, retain: false, source }
     }
 
-    /// To publish to a topic from there, with QoS 0 and without RETAIN.
+    /// Creates a request to publish with QoS 0 and without RETAIN.
     #[must_use]
     pub fn publish(client_id: &'a str, topic: &'a str, source: SourceAddress) -> Self {
         Asked { action: Action::Pub, resource: topic, ..Asked::connect(Some(client_id), source) }
     }
 
-    /// To subscribe to a filter from there, with QoS 0.
+    /// Creates a request to subscribe with QoS 0.
     #[must_use]
     pub fn subscribe(client_id: &'a str, filter: &'a str, source: SourceAddress) -> Self {
         Asked { action: Action::Sub, resource: filter, ..Asked::connect(Some(client_id), source) }
     }
 }
 
-/// What decided, for people.
+/// An authorization decision and its reason, for display to operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Explanation {
-    /// The verdict.
     pub allowed: bool,
-    /// Whose rule decided: `block_rule`, `client_id_binding`, `conformance_profile`, or a name of
-    /// [`rollcall_cluster::DecidedBy`].
+    /// The kind of rule that decided: `block_rule`, `client_id_binding`, `conformance_profile`, or the name of a
+    /// [`rollcall_cluster::DecidedBy`] value.
     pub by: &'static str,
-    /// The rule, where it has a name.
+    /// The name of the deciding rule, if it has one.
     pub rule: Option<String>,
 }
 
-/// Credentials, permissions and quota, implemented by `admission`.
+/// Checks credentials, permissions and quota. Implemented by the `admission` crate.
 #[async_trait]
 pub trait Admission: Send + Sync + 'static {
-    /// The quick way: an account for an `Authorization` header value whose credentials were verified before and have
-    /// not changed since. No hash is computed, nothing waits.
+    /// Returns the user for an `Authorization` header value if its credentials were verified earlier and have not
+    /// changed since. This fast path computes no password hash and never blocks.
     fn cached_basic(&self, authorization: &[u8]) -> Option<Arc<Account>>;
 
     /// Verifies an `Authorization: Basic …` header value (the whole value, scheme included).
@@ -158,63 +147,62 @@ pub trait Admission: Send + Sync + 'static {
         source: SourceAddress,
     ) -> Result<Arc<Account>, AuthError>;
 
-    /// Verifies the credentials of an MQTT CONNECT: the authenticators are asked in their order.
+    /// Verifies the credentials of an MQTT CONNECT by trying the authenticators in order.
     async fn authenticate_mqtt(&self, presented: &Presented<'_>) -> Result<Arc<Account>, AuthError>;
 
-    /// May the account connect as this client id from this address? Without a client id: some connect rule that
-    /// matches account and address must allow it, and none that needs no client id may deny it first.
+    /// Checks whether the user may connect with this client id from this address. Without a client id, a connect rule
+    /// that matches the user and address must allow it, and no earlier rule that applies to all client ids may deny it.
     fn may_connect(&self, account: &Account, client_id: Option<&str>, source: SourceAddress) -> ConnectPermission;
 
-    /// Verifies an `Authorization: Bearer …` header value (the whole value), which names a token of the management API.
-    ///
-    /// # Errors
-    /// When it names none that counts.
+    /// Verifies an `Authorization: Bearer …` header value (scheme included) that carries a management API token.
     fn authenticate_bearer(&self, authorization: &[u8], source: SourceAddress) -> Result<Arc<Account>, AuthError>;
 
-    /// May the account do this? Policies and the binding of client ids decide, and for a connect block rules as well.
+    /// Returns true if policies and client id binding allow the action. Block rules also apply to a connect.
     fn may(&self, account: &Account, asked: &Asked<'_>) -> bool;
 
-    /// What [`Admission::may`] says, and which rule decides it.
+    /// Returns the decision of [`Admission::may`] and the rule that made it.
     fn explain(&self, account: &Account, asked: &Asked<'_>) -> Explanation;
 
-    /// Whether the account is still there: a stored user may have been deleted since it connected.
+    /// Returns false if the user no longer exists, such as a stored user that was deleted after it connected.
     fn is_known(&self, account: &Account) -> bool;
 
-    /// When a stored user of this name was last deleted, as far as this node knows.
+    /// Returns when a stored user with this name was last deleted, according to this node's state.
     fn last_deletion(&self, _username: &str) -> Option<ClusterTime> {
         None
     }
 
-    /// Whether the account is a stored user with a recorded deletion. Unlike [`Admission::is_known`], this is never wrong
-    /// about a new user on a node that lags.
+    /// Returns true for a stored user whose deletion is recorded. Unlike [`Admission::is_known`], this never mistakes a
+    /// new user for a deleted one on a lagging node.
     fn is_deleted(&self, account: &Account) -> bool {
         account.origin == AccountOrigin::StoredUser && self.last_deletion(&account.username) > account.created_after
     }
 
-    /// Grows with every change of users, policies, block rules and tokens, and not before it is in force here.
+    /// Returns a counter that increases after a change of users, policies, block rules or tokens takes effect on this
+    /// node.
     fn access_version(&self) -> u64;
 
-    /// Charges `n` units of the instance's quota (one query = one QoS 0 publish = 1). Never waits.
+    /// Charges `n` units to the instance's quota. A query or a QoS 0 publish costs one unit. Never blocks.
     fn charge(&self, n: u32) -> Result<(), QueryRefusal>;
 
-    /// The most units that one charge may have at present: more would never be admitted, since no second has room for it.
+    /// Returns the current limit for a single charge. A larger charge exceeds one second's quota and would never
+    /// succeed.
     fn charged_at_once_max(&self) -> u32 {
         u32::MAX
     }
 
-    /// Charges `n` units for what is done whatever the quota says, since it was promised already: where there is no room
-    /// they are owed, and nothing new is admitted before they are paid. Never waits.
+    /// Charges `n` units for work that was already accepted and cannot be refused. Units above the quota become debt,
+    /// and no new work is admitted until the debt is paid. Never blocks.
     fn owe(&self, n: u32);
 
-    /// Whether this source failed to authenticate too often, under this name or all, and has to wait. Who was verified before comes in all the same,
-    /// and everybody else is refused without a cost.
+    /// Returns true if the source address must wait after too many failed authentications, for this name or in total.
+    /// Credentials that were verified earlier are still accepted; all others are rejected without being checked.
     fn is_blocked(&self, _source: SourceAddress, _name: &str) -> bool {
         false
     }
 
-    /// May there be one more of these now? Never waits.
+    /// Charges one packet to the rate limit of its type. Never blocks.
     fn admit(&self, packet: Rated) -> Result<(), QueryRefusal>;
 
-    /// Whether a takeover or a claim must be refused when another account holds the id.
+    /// Returns true if a claim or takeover must be refused when another user holds the client id.
     fn bind_account(&self) -> bool;
 }

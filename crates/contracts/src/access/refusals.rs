@@ -1,43 +1,43 @@
-//! Who was not let in lately, and why: for whoever looks for a device that does not come in.
+//! Recently rejected connections and the reasons, for operators who investigate why a device cannot connect.
 
 use async_trait::async_trait;
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// What a node keeps of refused connections.
+/// Maximum number of refusal records that a node retains.
 pub const REFUSALS_KEPT: usize = 1000;
 
-/// A connection that ended before CONNACK, or several alike that came one after another.
+/// A connection that closed before CONNACK, or several consecutive similar ones.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Refusal {
-    /// When the last of them ended, in milliseconds since 1970.
+    /// When the last of these connections closed, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// How many there were.
+    /// Number of connections that this record covers.
     pub times: u32,
-    /// Where the last one came from.
+    /// Source address of the last connection.
     pub address: String,
-    /// As in CONNECT, where one was read.
+    /// The client id from CONNECT, if that packet was read.
     pub client_id: Option<String>,
-    /// As in CONNECT.
+    /// The username from CONNECT.
     pub username: Option<String>,
-    /// Its kind, as the metric of connections without an answer names it.
+    /// The category, as labelled in the metric that counts connections closed before CONNACK.
     pub cause: String,
-    /// A sentence.
+    /// A human-readable explanation.
     pub why: String,
 }
 
-/// Refusals of all nodes, the latest first.
+/// Refusals from all nodes, newest first.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RefusalsFound {
-    /// With the node that refused; `None` is the one that is asked.
+    /// Each refusal with the node that recorded it; `None` means the local node.
     pub refusals: Vec<(Option<NodeId>, Refusal)>,
-    /// Nodes that did not answer: what only they know is missing.
+    /// The refusals of these nodes are missing because the nodes did not respond.
     pub silent: Vec<NodeId>,
 }
 
-/// The refusals of a cluster.
+/// Searches the refusal records of all nodes.
 #[async_trait]
 pub trait Refusals: Send + Sync + 'static {
-    /// The latest ones in whose client id, user name or address this text is; at most so many.
+    /// Returns the newest refusals whose client id, username or address contains `text`, up to the given limit.
     async fn refusals(&self, text: &str, most: usize) -> RefusalsFound;
 }

@@ -1,20 +1,17 @@
-//! The events of certificates as the outside reads them: one was registered at a connect, or rejected since it does not
-//! count.
+//! The public JSON format of certificate events. An event reports that a connecting client's certificate was
+//! registered, or was rejected because it is not active.
 
 use crate::CertificateOutcome;
 use rollcall_cluster::DeviceCertificate;
 use serde::Serialize;
 
-/// One such event.
 #[derive(Clone, Copy, Debug)]
 pub struct CertificateEvent<'a> {
-    /// What happened.
     pub outcome: CertificateOutcome,
-    /// Which client it was, as it calls itself.
+    /// The unverified client id that the client sent.
     pub client_id: &'a str,
-    /// What the certificate is known by.
+    /// The certificate's fingerprint in hexadecimal.
     pub id: &'a str,
-    /// The certificate.
     pub device: &'a DeviceCertificate,
 }
 
@@ -32,7 +29,7 @@ struct Fields<'a> {
 }
 
 impl CertificateOutcome {
-    /// The value of the field `event`.
+    /// Returns the value of the JSON field `event`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -41,7 +38,7 @@ impl CertificateOutcome {
         }
     }
 
-    /// The topic on which MQTT clients receive it.
+    /// Returns the MQTT topic of the event.
     #[must_use]
     pub fn topic(self) -> &'static str {
         match self {
@@ -52,7 +49,7 @@ impl CertificateOutcome {
 }
 
 impl CertificateEvent<'_> {
-    /// The event as a JSON object, published by this node at this time in milliseconds since the Unix epoch.
+    /// Serializes the event with the publishing node's name and a timestamp in milliseconds since the Unix epoch.
     #[must_use]
     pub fn to_json(&self, node: &str, at_ms: u64) -> String {
         let fields = Fields {
@@ -66,7 +63,7 @@ impl CertificateEvent<'_> {
             state: self.device.state.name(),
             timestamp: at_ms,
         };
-        // Plain values only: serialising cannot fail.
+        // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
 }

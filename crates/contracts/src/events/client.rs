@@ -1,32 +1,28 @@
-//! A client event as the outside reads it: what one entry of a partition's feed is in JSON, wherever it is published.
-//!
-//! What does not belong here: who reads events, over which protocol, and from where on.
+//! The public JSON format of client events. Each event is built from one entry of a partition's feed, and has the same
+//! format in every protocol.
 
 use rollcall_presence::{ConnectionFacts, FeedEntry, Transition};
 use rollcall_types::{DisconnectReason, NodeName, PartitionId};
 use serde::Serialize;
 
-/// The kind of event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum EventKind {
-    /// A connection of a client began.
     Connected,
-    /// A connection of a client ended.
     Disconnected,
 }
 
-/// One event. As JSON it is an object of the fields of either kind, in a fixed order; what is not known is `null`.
+/// A connect or disconnect event. Its JSON fields have a fixed order, and unknown values are `null`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClientEvent<'a> {
     partition: PartitionId,
     entry: &'a FeedEntry,
-    /// Why it ended; `None` for a beginning.
+    /// `None` for a connect event.
     ended: Option<DisconnectReason>,
     node: Option<&'a str>,
 }
 
 impl EventKind {
-    /// The value of the field `event`.
+    /// Returns the value of the JSON field `event`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -35,7 +31,7 @@ impl EventKind {
         }
     }
 
-    /// The topic on which MQTT clients receive it.
+    /// Returns the MQTT topic of the event.
     #[must_use]
     pub fn topic(self) -> &'static str {
         match self {
@@ -46,8 +42,8 @@ impl EventKind {
 }
 
 impl<'a> ClientEvent<'a> {
-    /// The event for this entry of the partition's feed; `None` for a will, which is none. The name of the
-    /// owner's node comes from whoever knows the members; a node that has left has none any more.
+    /// Builds the event for a feed entry; returns `None` for a will entry. The caller supplies the name of the owner's
+    /// node, or `None` if that node has left the cluster.
     #[must_use]
     pub fn of(partition: PartitionId, entry: &'a FeedEntry, node: Option<&'a NodeName>) -> Option<ClientEvent<'a>> {
         let ended = match entry.transition {
@@ -58,19 +54,17 @@ impl<'a> ClientEvent<'a> {
         Some(ClientEvent { partition, entry, ended, node: node.map(|name| name.0.as_str()) })
     }
 
-    /// The kind of event.
     #[must_use]
     pub fn kind(&self) -> EventKind {
         if self.ended.is_none() { EventKind::Connected } else { EventKind::Disconnected }
     }
 
-    /// Whether the client is online once the log entry of the event is applied: also after the end of a connection that
-    /// a newer one displaced, which begins with the next entry of the same place in the log.
+    /// Returns true if the client is online after the event's log entry is applied. This includes a disconnect by
+    /// takeover, because the same log entry also starts the new connection.
     fn leaves_online(&self) -> bool {
         matches!(self.ended, None | Some(DisconnectReason::Takeovered | DisconnectReason::Discarded))
     }
 
-    /// The event as a JSON object.
     #[must_use]
     pub fn to_json(&self) -> String {
         let (entry, facts) = (self.entry, self.entry.facts.as_ref());
@@ -96,18 +90,18 @@ impl<'a> ClientEvent<'a> {
             online: self.leaves_online(),
             synthetic: self.ended == Some(DisconnectReason::NodeLost),
         };
-        // Plain values only: serialising cannot fail.
+        // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
 }
 
-/// When the connection began: what its claim says, and for the claim's own entry its time.
+/// Returns the connect time from the claim. For a connect event, falls back to the time of the feed entry.
 fn connected_at(entry: &FeedEntry, facts: Option<&ConnectionFacts>) -> Option<u64> {
     let own = (entry.transition == Transition::Connected).then_some(entry.at.0);
     facts.map(|facts| facts.connected_at().0).or(own)
 }
 
-/// The fields by their names outside: first those of the reference, then ours.
+/// The JSON fields in output order: the compatibility fields first, then those specific to Rollcall.
 #[derive(Serialize)]
 struct Fields<'a> {
     event: &'static str,
@@ -127,14 +121,14 @@ struct Fields<'a> {
     disconnected_at: Option<u64>,
     timestamp: u64,
     epoch: u64,
-    /// `null` where no earlier connection was on record.
+    /// `null` if no earlier connection is recorded.
     prev_epoch: Option<u64>,
     partition: u16,
     index: u64,
     ordinal: u32,
     /// Whether the client is online after the log entry that the event belongs to.
     online: bool,
-    /// A survivor speaks for a dead node.
+    /// True if the cluster generated the event because the client's node was lost.
     synthetic: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The notice to subscribers of events that some are lost to them. What does not belong here: how they came to be lost.
+//! The public JSON format of the notice that tells a subscriber that it has missed events.
 
 use rollcall_types::{FeedPosition, PartitionId};
 use serde::Serialize;
@@ -6,20 +6,19 @@ use serde::Serialize;
 /// Events were or may have been missed; a subscriber that needs the current state must query it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EventsGap<'a> {
-    /// Name of the node that reports it, to its own subscribers.
+    /// Name of the node that sends the notice to its own subscribers.
     pub node: &'a str,
-    /// What of which feed is missing; `None` where it is this subscriber's queue that had no room for some events.
+    /// The missing feed range; `None` if events were dropped because the subscriber's queue was full.
     pub missing: Option<MissingEvents>,
 }
 
-/// A part of one partition's feed.
+/// A missing range of one partition's feed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MissingEvents {
-    /// Which partition.
     pub partition: PartitionId,
-    /// What comes behind this place is missing; `None`: all since the subscription.
+    /// Exclusive start of the range; `None` means the start of the subscription.
     pub from: Option<FeedPosition>,
-    /// Up to this place, which is missing, too.
+    /// Inclusive end of the range.
     pub to: FeedPosition,
 }
 
@@ -45,10 +44,8 @@ impl From<FeedPosition> for Place {
 }
 
 impl EventsGap<'_> {
-    /// The topic on which MQTT clients receive it.
     pub const TOPIC: &'static str = "$events/gap";
 
-    /// The notice as a JSON object.
     #[must_use]
     pub fn to_json(&self) -> String {
         let fields = Fields {
@@ -58,7 +55,7 @@ impl EventsGap<'_> {
             from: self.missing.and_then(|missing| missing.from).map(Place::from),
             to: self.missing.map(|missing| missing.to.into()),
         };
-        // Plain values only: serialising cannot fail.
+        // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
 }

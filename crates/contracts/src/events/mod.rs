@@ -1,4 +1,4 @@
-//! Events as the outside reads them.
+//! The public formats of events.
 
 pub(crate) mod certificate;
 pub(crate) mod client;

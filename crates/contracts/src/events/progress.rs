@@ -1,15 +1,16 @@
-//! How far a node has delivered client events to its subscribers, for sessions that move from node to node: each node reads the
-//! feeds at its own pace, and what lies between the two must reach one of them.
+//! Tracks how far a node has delivered client events to its subscribers. Nodes read the feeds at different speeds, so
+//! when a session moves between nodes, one of them must deliver the events between their two positions.
 
 use async_trait::async_trait;
 use rollcall_types::{FeedPosition, PartitionId};
 
-/// Progress of event delivery, as the broker needs it. Implemented by `serving`.
+/// The broker's view of event delivery progress. Implemented by the `serving` crate.
 #[async_trait]
 pub trait EventProgress: Send + Sync + 'static {
-    /// A place in each partition's feed: every event behind it is delivered to whoever subscribed here before this call.
+    /// Returns a position in each partition's feed. Every later event will be delivered to the subscriptions that
+    /// existed on this node before the call.
     fn begun(&self) -> Vec<(PartitionId, FeedPosition)>;
 
-    /// Returns once every event up to these places was delivered here. The caller sets the timeout.
+    /// Waits until this node has delivered every event up to these positions. The caller sets the timeout.
     async fn wait_delivered(&self, until: &[(PartitionId, FeedPosition)]);
 }

@@ -1,76 +1,66 @@
-//! The events of sessions as the outside reads them: a subscription was added to one, or removed from it, or it ended and
-//! took all of them along; and which client an event of any kind is about.
-//!
-//! What does not belong here: the events of connections (`client.rs`), and the way of an event to its readers.
+//! The public JSON formats of session events: subscribe, unsubscribe, session end and queue overflow. Connect and
+//! disconnect events are in `client.rs`.
 
 use crate::ClaimKnown;
 use rollcall_types::{ClientId, Epoch, QoS};
 use serde::{Deserialize, Serialize};
 use std::{net::IpAddr, num::NonZeroU32};
 
-/// What all topics of events begin with.
+/// The common prefix of all event topics.
 pub const EVENTS_ROOT: &str = "$events/";
 
-/// What became of the subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SubscriptionChange {
-    /// It was added, or its options were replaced.
+    /// The subscription was added, or its options were replaced.
     Subscribed,
-    /// It was removed by the client. The end of a session is another event, one for all ([`SessionEnded`]).
+    /// The client removed the subscription. A session that ends produces a single [`SessionEnded`] event instead.
     Unsubscribed,
 }
 
-/// One such event.
+/// A subscribe or unsubscribe event.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SessionEvent<'a> {
-    /// What became of it.
     pub change: SubscriptionChange,
-    /// Whose session it is.
     pub client_id: &'a ClientId,
-    /// The account; empty for an anonymous client.
+    /// Empty for an anonymous client.
     pub username: &'a str,
-    /// Address of the client.
     pub peer_host: IpAddr,
     /// Name of the client's node.
     pub node: &'a str,
-    /// The topic filter, `$share/group/` included.
+    /// The full topic filter, including any `$share/group/` prefix.
     pub filter: &'a str,
-    /// QoS granted.
+    /// The granted QoS.
     pub qos: QoS,
-    /// Subscription identifier, if any.
     pub subscription_id: Option<NonZeroU32>,
-    /// User properties of the packet that asked for it.
+    /// User properties of the SUBSCRIBE or UNSUBSCRIBE packet.
     pub user: &'a [(String, String)],
-    /// Epoch of the connection that asked for it.
+    /// Epoch of the connection that sent the packet.
     pub epoch: Epoch,
-    /// What is known of the claim of that connection.
+    /// Locally known details of that connection's claim.
     pub claim: Option<ClaimKnown>,
     /// Wall clock of the client's node, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 
-/// A session ended that had subscriptions, however it came to end. One that moves to another node does not end.
+/// Reports that a session with subscriptions has ended, for any reason. Moving to another node does not end a session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SessionEnded<'a> {
-    /// Whose session it was.
     pub client_id: &'a ClientId,
-    /// The account; empty for an anonymous client.
+    /// Empty for an anonymous client.
     pub username: &'a str,
-    /// Name of the node that held it.
+    /// Name of the node that held the session.
     pub node: &'a str,
-    /// How many subscriptions went with it.
+    /// Number of subscriptions that the session had.
     pub subscriptions: usize,
-    /// Epoch of the last connection it served.
+    /// Epoch of the session's last connection.
     pub epoch: Epoch,
     /// Wall clock of the node, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 
 impl SessionEnded<'_> {
-    /// The topic on which MQTT clients receive it.
     pub const TOPIC: &'static str = "$events/session_ended";
 
-    /// The event as a JSON object.
     #[must_use]
     pub fn to_json(&self) -> String {
         let fields = EndFields {
@@ -82,33 +72,30 @@ impl SessionEnded<'_> {
             timestamp: self.at_ms,
             epoch: self.epoch.0,
         };
-        // Plain values only: serialising cannot fail.
+        // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
 }
 
-/// The queue of a session has begun to drop messages.
+/// Reports that a session's queue is full and has started to drop messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QueueOverflowed<'a> {
-    /// Whose session it is.
     pub client_id: &'a ClientId,
-    /// The user; empty for an anonymous client.
+    /// Empty for an anonymous client.
     pub username: &'a str,
-    /// Name of the node that reports it.
+    /// Name of the node that reports the event.
     pub node: &'a str,
-    /// Messages that the session has lost so far.
+    /// Total number of messages dropped from this session.
     pub dropped: u64,
-    /// Epoch of its last connection.
+    /// Epoch of the session's last connection.
     pub epoch: Epoch,
     /// Wall clock of the node, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 
 impl QueueOverflowed<'_> {
-    /// The topic on which MQTT clients receive it.
     pub const TOPIC: &'static str = "$events/session_queue_full";
 
-    /// The event as a JSON object.
     #[must_use]
     pub fn to_json(&self) -> String {
         let fields = serde_json::json!({
@@ -125,7 +112,7 @@ impl QueueOverflowed<'_> {
 }
 
 impl SubscriptionChange {
-    /// The value of the field `event`.
+    /// Returns the value of the JSON field `event`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -134,7 +121,7 @@ impl SubscriptionChange {
         }
     }
 
-    /// The topic on which MQTT clients receive it.
+    /// Returns the MQTT topic of the event.
     #[must_use]
     pub fn topic(self) -> &'static str {
         match self {
@@ -145,7 +132,6 @@ impl SubscriptionChange {
 }
 
 impl SessionEvent<'_> {
-    /// The event as a JSON object.
     #[must_use]
     pub fn to_json(&self) -> String {
         let subscribed = self.change == SubscriptionChange::Subscribed;
@@ -169,16 +155,16 @@ impl SessionEvent<'_> {
             epoch: self.epoch.0,
             partition: self.claim.map(|claim| claim.partition.0),
             connected_at: self.claim.and_then(|claim| claim.connected_at).map(|at| at.0),
-            // The client asked for it over its connection, and its own node publishes it.
+            // The client sent the packet over a live connection, and its own node publishes the event.
             online: true,
             synthetic: false,
         };
-        // Plain values only: serialising cannot fail.
+        // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
 }
 
-/// The client that an event of any kind is about, from its JSON.
+/// Extracts the client id from the JSON of any event.
 #[must_use]
 pub fn client_of_event(json: &[u8]) -> Option<ClientId> {
     #[derive(Deserialize)]
@@ -222,12 +208,12 @@ struct EndFields<'a> {
     epoch: u64,
 }
 
-/// Properties of the packet, by their names in MQTT 5.
+/// The packet's properties, serialized under their MQTT 5 names.
 #[derive(Serialize)]
 struct Properties<'a> {
     #[serde(rename = "Subscription-Identifier", skip_serializing_if = "Option::is_none")]
     subscription_identifier: Option<u32>,
-    /// Pairs, since a name may come twice.
+    /// A list of pairs, because a property name may occur more than once.
     #[serde(rename = "User-Property", skip_serializing_if = "<[_]>::is_empty")]
     user_properties: &'a [(String, String)],
 }

@@ -1,4 +1,4 @@
-//! The replicated inboxes of persistent sessions as the broker sees them.
+//! The broker's interface to the replicated inboxes of persistent sessions.
 
 use std::sync::Arc;
 
@@ -7,67 +7,70 @@ use futures_util::future::BoxFuture;
 use rollcall_inbox::{Answer, Ask, Changed, Housekeeping, InboxState, Operation, Outcome, Page, Query};
 use rollcall_types::{ClientId, ClusterTime, InboxGroup, Incarnation, LogIndex, Message};
 
-/// The inbox groups of the cluster, from any node.
+/// Gives any node access to all inbox groups of the cluster.
 #[async_trait]
 pub trait InboxLog: Send + Sync + 'static {
-    /// All groups, founded or not.
+    /// Returns all inbox groups, including those that are not bootstrapped yet.
     fn groups(&self) -> Vec<InboxGroup>;
 
-    /// Whether the cluster has founded them, as far as is known here.
+    /// Returns true if this node knows that the inbox groups have been bootstrapped.
     fn is_founded(&self) -> bool;
 
-    /// Whether the cluster has adopted format 7, so that its steps and queries may be used.
+    /// Returns true if the cluster has adopted format 7, so the steps and queries of that format may be used.
     fn has_format_7(&self) -> bool;
 
-    /// The group of a client.
+    /// Returns the group that stores the client's inbox.
     fn group_of(&self, client_id: &ClientId) -> InboxGroup;
 
-    /// Queues an operation behind all earlier ones of this node for the group. Never blocks. It is repeated until it is
-    /// applied, once, or the incarnation is over, whether or not anybody awaits it.
+    /// Queues an operation after this node's earlier operations for the group. Never blocks. The operation is retried
+    /// until it is applied (exactly once) or the incarnation ends, even if the caller drops the future.
     fn propose(&self, group: InboxGroup, incarnation: Incarnation, operation: Operation) -> Proposed;
 
-    /// `None` while the queue to the group has room. Whoever brings messages or new connections asks first.
+    /// Returns a future to await if the group's proposal queue is full, or `None` if it has capacity. Call this before
+    /// proposing a message or a new connection.
     fn room(&self, group: InboxGroup) -> Option<Room>;
 
-    /// One attempt, within a deadline. It needs no lease. A take from a feed is applied only while this node leads.
+    /// Proposes a maintenance step once, with a deadline. Needs no lease. A step that ingests from a feed is applied
+    /// only while this node is the leader.
     async fn housekeep(&self, group: InboxGroup, step: Housekeeping) -> Result<Outcome, InboxError>;
 
-    /// Reads at a replica that has applied the entry `at_least`, within a deadline. The answers are bounded in bytes: they
-    /// are those of the first asks, and of one at least.
+    /// Reads from a replica that has applied the entry `at_least`, with a deadline. The response size is limited, so
+    /// the result may cover only the first requests, but always at least one.
     async fn read(&self, group: InboxGroup, at_least: LogIndex, asks: Vec<Ask>) -> Result<Vec<Fetched>, InboxError>;
 
-    /// Waits, some seconds at most, until something changes for this node's connections behind an entry.
+    /// Waits up to a few seconds for a change after the given entry that affects this node's connections.
     async fn changed(&self, group: InboxGroup, after: LogIndex) -> Result<Changed, InboxError>;
 
-    /// A linearizable answer, with the entry that it was read at.
+    /// Runs a linearizable query, and returns the response with the log index at which it was read.
     async fn query(&self, group: InboxGroup, query: Query) -> Result<(LogIndex, Answer), InboxError>;
 
-    /// An answer that may be slightly stale, from the replica on this node. `None` without one that keeps up.
+    /// Queries the local replica, which may be slightly stale. Returns `None` if there is no local replica or it lags.
     fn peek(&self, group: InboxGroup, query: &Query) -> Option<Answer>;
 
-    /// Resolves when all operations that this node has proposed so far are applied, or its incarnation is over.
+    /// Waits until all operations that this node has proposed so far are applied, or its incarnation ends.
     async fn flush(&self);
 
-    /// Shows the group's state and time, if this node leads it. The look must be short.
+    /// Calls the closure with the group's state and time if this node is the leader. The closure must return quickly.
     fn look_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime));
 }
 
-/// The outcome of an operation. `NotServing`: it may have been applied. `Unavailable`: it is too large for an entry.
+/// The future outcome of a proposed operation. After `NotServing` the operation may have been applied. `Unavailable`
+/// means that it is too large for a log entry.
 pub type Proposed = BoxFuture<'static, Result<Outcome, InboxError>>;
 
-/// Resolves when a queue has room again, or its incarnation is over.
+/// Resolves when the proposal queue has capacity again, or the incarnation ends.
 pub type Room = BoxFuture<'static, ()>;
 
-/// A part of an inbox with its messages; `None` when there is no such reader any more.
+/// A page of an inbox with its message contents; `None` if the reader no longer exists.
 pub type Fetched = Option<Page<Arc<Message>>>;
 
-/// Why an inbox group gave no answer.
+/// Why a request to an inbox group failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InboxError {
     /// Retry later. A change may have been applied.
-    #[error("no quorum of the inbox group answered in time")]
+    #[error("no quorum of the inbox group responded in time")]
     Unavailable,
-    /// This node's incarnation is over, or has not begun.
-    #[error("this node serves no clients now")]
+    /// This node's incarnation has ended or has not started.
+    #[error("this node is not serving clients")]
     NotServing,
 }

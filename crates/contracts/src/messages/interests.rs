@@ -1,80 +1,74 @@
-//! Who wants which messages, in the whole cluster: the filters that somebody is subscribed to, and the members of shared
-//! subscriptions.
+//! Cluster-wide listing of the topic filters that have subscribers, and of the members of shared subscriptions.
 
 use crate::ControlError;
 use async_trait::async_trait;
 use rollcall_types::{ClientId, InboxGroup, NodeId};
 
-/// Most filters on a page.
 pub const INTERESTS_PER_PAGE_MAX: usize = 1000;
-/// Most members of one shared group that one node, or one inbox group, names.
+/// Maximum number of members of one shared subscription that a node or an inbox group lists.
 pub const GROUP_MEMBERS_NAMED_MAX: usize = 100;
 
-/// The brokers of all nodes, asked through one.
+/// Lists the subscribed filters of all nodes through any one node.
 #[async_trait]
 pub trait Interests: Send + Sync + 'static {
-    /// The next filters in their order, each with the nodes that have subscribers.
-    ///
-    /// # Errors
-    /// When this node itself cannot say.
+    /// Returns the next page of filters in sorted order, each with the nodes that have subscribers. Fails only if the
+    /// local node cannot respond.
     async fn interests(&self, question: InterestQuestion) -> Result<InterestPage, ControlError>;
 }
 
-/// Which filters, and from where on.
+/// Selects a page of subscribed filters.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct InterestQuestion {
-    /// They begin with this; shared ones with `$share/`.
+    /// Only filters with this prefix are returned. Shared filters start with `$share/`.
     pub prefix: String,
-    /// Behind this one; empty at the beginning.
+    /// The page starts after this filter; empty for the first page.
     pub after: String,
-    /// At most so many, and never more than [`INTERESTS_PER_PAGE_MAX`].
+    /// Maximum number of filters, capped at [`INTERESTS_PER_PAGE_MAX`].
     pub limit: usize,
-    /// The members of shared ones are named.
+    /// Whether to list the members of shared subscriptions.
     pub with_members: bool,
 }
 
-/// Filters in their order.
+/// A sorted page of subscribed filters.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct InterestPage {
-    /// Each once.
+    /// One item per filter.
     pub interests: Vec<Interest>,
-    /// There are more behind the last one, or behind this where none is there.
+    /// The filter after which the next page starts; `None` on the last page. May be set on an empty page.
     pub next: Option<String>,
-    /// Nodes that did not answer: what only they have is missing.
+    /// The subscriptions of these nodes are missing because the nodes did not respond.
     pub silent: Vec<NodeId>,
-    /// Inbox groups that did not answer: their sessions that are away are missing.
+    /// The offline sessions of these inbox groups are missing because the groups did not respond.
     pub silent_groups: Vec<InboxGroup>,
 }
 
-/// One filter.
+/// A topic filter and its subscribers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Interest {
-    /// As clients write it, `$share/…` included.
+    /// The full filter, including any `$share/…` prefix.
     pub filter: String,
-    /// Where there are subscribers, or were last. A node may come more than once.
+    /// The nodes where subscribers are connected or were last connected. A node may appear more than once.
     pub at: Vec<InterestAt>,
-    /// A shared one may have more members than are named.
+    /// True if the shared subscription may have more members than are listed.
     pub more_members: bool,
 }
 
-/// The subscribers on one node.
+/// The subscribers of one filter on one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct InterestAt {
-    /// `None`: the node that was asked.
+    /// `None` means the local node.
     pub node: Option<NodeId>,
-    /// How many subscriptions; of a shared filter those with a connection, if any has one.
+    /// Number of subscriptions. For a shared filter, only connected members count if there are any.
     pub subscriptions: u32,
-    /// Members of a shared one, if they were asked for; not more than [`GROUP_MEMBERS_NAMED_MAX`].
+    /// The members of a shared subscription, if requested; at most [`GROUP_MEMBERS_NAMED_MAX`].
     pub members: Vec<InterestedMember>,
 }
 
 /// A member of a shared subscription.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InterestedMember {
-    /// The client.
     pub client_id: ClientId,
-    /// It has a connection.
     pub connected: bool,
-    /// Messages of the group that it was given and has not acknowledged.
+    /// Number of unacknowledged messages that the member received through this shared subscription.
     pub lag: usize,
 }

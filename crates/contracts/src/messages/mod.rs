@@ -1,4 +1,4 @@
-//! What the broker asks of other nodes and of the store of retained messages.
+//! The broker's interfaces to other nodes, to the inbox groups and to the retained message store.
 
 pub(crate) mod inboxes;
 pub(crate) mod interests;

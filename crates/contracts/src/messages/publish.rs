@@ -1,4 +1,4 @@
-//! Messages between the brokers of different nodes.
+//! Interfaces for forwarding messages between the brokers of different nodes.
 
 use crate::{Announced, CallError, KeepAliveError};
 use async_trait::async_trait;
@@ -7,42 +7,44 @@ use rollcall_inbox::Recipients;
 use rollcall_types::{ClientId, Epoch, Home, InboxGroup, Message, NodeId, NodeName, QoS};
 use std::{collections::BTreeSet, fmt, pin::Pin, sync::Arc, time::Duration};
 
-/// What of a message one node delivers. A shared group is named by its whole filter, `$share/group/filter`.
+/// Selects the subscribers that one node delivers a message to. A shared group is identified by its full filter,
+/// `$share/group/filter`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeDelivery {
-    /// Its plain subscribers get the message.
+    /// Whether the node delivers to its non-shared subscribers.
     pub plain: bool,
-    /// Shared groups it was chosen for: one of its members gets the message.
+    /// The shared groups that this node was chosen for. It delivers to one member of each.
     pub groups: Vec<Arc<str>>,
-    /// Where set, every other group with members there is served as well, but not these.
+    /// If set, the node also delivers to every other shared group with local members, except the listed groups.
     pub except: Option<Vec<Arc<str>>>,
-    /// A hash of the publishing client's id, for groups whose members are chosen by it; 0 when nobody knows.
+    /// Hash of the publisher's client id, for shared groups that choose a member by hash; 0 if unknown.
     pub client_hash: u64,
-    /// Identifies the message. A session that moves may get it on two nodes, and what is delivered exactly once
-    /// is known by this there. 0 where that does not matter.
+    /// Identifies the message, so that a session that moves between nodes can deduplicate a QoS 2 message that it
+    /// receives on both. 0 if no deduplication is needed.
     pub id: u64,
 }
 
 impl NodeDelivery {
-    /// Everybody, every group.
+    /// Selects all non-shared subscribers and all shared groups.
     #[must_use]
     pub const fn whole() -> Self {
         NodeDelivery { plain: true, groups: Vec::new(), except: Some(Vec::new()), client_hash: 0, id: 0 }
     }
 
-    /// Plain subscribers, no group.
+    /// Selects only the non-shared subscribers.
     #[must_use]
     pub const fn plain() -> Self {
         NodeDelivery { plain: true, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
     }
 
-    /// Nobody. On its own it marks the position of a will: QoS 0 messages that follow must not overtake that will.
+    /// Selects no subscribers. On its own, this marks the position of a will: later QoS 0 messages must not overtake
+    /// that will.
     #[must_use]
     pub const fn none() -> Self {
         NodeDelivery { plain: false, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
     }
 
-    /// Whether a group is served.
+    /// Returns true if the node must deliver to this shared group.
     #[must_use]
     pub fn serves(&self, group: &str) -> bool {
         let is = |named: &Arc<str>| **named == *group;
@@ -50,29 +52,29 @@ impl NodeDelivery {
     }
 }
 
-/// Who gets a message: a node for each shared group, every node for its plain subscribers.
+/// The destinations of a message: one node per shared group, and every node that has non-shared subscribers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FanOut {
-    /// What this node delivers.
+    /// The subscribers that the local node delivers to.
     pub here: NodeDelivery,
-    /// The other nodes that deliver anything.
+    /// The other nodes that must receive the message.
     pub peers: Vec<(NodeId, NodeDelivery)>,
-    /// The inbox groups that want it, in ascending order. The broker proposes to them: [`PeerPublisher::publish`] and
-    /// [`PeerPublisher::concerns_nobody`] ignore them.
+    /// The inbox groups with matching subscriptions, in ascending order. The broker proposes the message to them
+    /// itself; [`PeerPublisher::publish`] and [`PeerPublisher::concerns_nobody`] ignore them.
     pub inboxes: Vec<(InboxGroup, Recipients)>,
-    /// What was known of the others when this was decided: those that come to want it until it is queued get it, too.
-    /// `None`: this is all.
+    /// The version of the routing table used for this decision. Nodes that subscribe between that version and
+    /// enqueueing also receive the message. With `None`, the destinations are final.
     pub view: Option<u64>,
 }
 
 impl FanOut {
-    /// There is nobody else.
+    /// Creates a fan-out that delivers only on this node.
     #[must_use]
     pub const fn here() -> Self {
         FanOut { here: NodeDelivery::whole(), peers: Vec::new(), inboxes: Vec::new(), view: None }
     }
 
-    /// The same message in all its parts.
+    /// Sets the message id for the local node and all peers.
     #[must_use]
     pub fn of_message(mut self, id: u64) -> Self {
         self.here.id = id;
@@ -81,84 +83,85 @@ impl FanOut {
     }
 }
 
-/// A shared group of which nobody has taken a message yet.
+/// A shared group in which no member has accepted the message yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unserved {
-    /// The group, by its whole filter.
+    /// The group's full filter.
     pub group: Arc<str>,
-    /// Nodes that could not.
+    /// The destinations that have already failed to deliver the message.
     pub tried: BTreeSet<Home>,
-    /// As in [`NodeDelivery`].
+    /// See [`NodeDelivery::client_hash`].
     pub client_hash: u64,
 }
 
-/// Downward call: hands a message to the other nodes. Implemented over the mesh. What one caller hands over reaches
-/// each peer in that order.
+/// Forwards the broker's messages to other nodes over the mesh. Messages from one caller reach each peer in the order
+/// of the calls.
 pub trait PeerPublisher: Send + Sync + 'static {
-    /// Decides who gets a message with this topic, of a client with this hash (see [`NodeDelivery`]). Whatever was announced
-    /// before this call is regarded. No inbox group wants a message of QoS 0.
+    /// Computes the destinations of a message, using all routes announced before this call. `client_hash` is the
+    /// publisher's hash (see [`NodeDelivery`]). QoS 0 messages are never routed to inbox groups.
     fn spread(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut;
 
-    /// The same for what is about one client: as long as nodes know of the same members, each of them chooses the same
-    /// node for a shared group, so that its members get what concerns one client in order. For QoS 1 and 2.
+    /// Computes the destinations of a QoS 1 or 2 event about one client. All nodes that know the same members choose
+    /// the same node for a shared group, so the group receives that client's events in order.
     fn spread_about(&self, topic: &str, about: &ClientId) -> FanOut;
 
-    /// Chooses another home for a message of QoS 1 or 2 that nobody has taken; `None` when there is none.
+    /// Chooses another destination for a QoS 1 or 2 message that no member accepted; `None` if none is left.
     fn choose_again(&self, unserved: &Unserved) -> Option<Home>;
 
-    /// The homes with members of this shared group for messages of QoS 1 and 2, and whether each has a connected one.
+    /// Returns the destinations that have QoS 1 or 2 members of this shared group, and whether each has a connected
+    /// member.
     fn member_homes(&self, shared: &str) -> Vec<(Home, bool)>;
 
-    /// `None` when spreads name all inbox groups that want a message. Otherwise this node has yet to catch up with their
-    /// routes in its serving term, and must await this before it spreads at QoS 1 or 2. The wait is bounded; false if it
-    /// ran out. Await it once: a node without a serving term catches up anew at each call.
+    /// Returns `None` if this node has caught up with the routes of all inbox groups in its serving term. Otherwise the
+    /// caller must await the future before routing a QoS 1 or 2 message; it resolves to false on timeout. Await it only
+    /// once, because a node without a serving term catches up again on every call.
     fn inbox_routes_pending(&self) -> Option<Announced>;
 
-    /// Sends to the peers of a spread, in order per peer. Never blocks: what does not fit in a peer's bounded queue is
-    /// dropped and counted (QoS 0).
+    /// Sends a QoS 0 message to the given peers, in order per peer. Never blocks: if a peer's queue is full, the
+    /// message is dropped and counted.
     fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>);
 
-    /// The same for what must not be lost (QoS 1 and 2): resolves once the message has its place in the queue of every
-    /// peer of the spread, which is the back-pressure to the publisher; and of those that came to want it meanwhile.
-    /// Whoever hands over the next message of the same publisher awaits this first, so that the order is kept, and
-    /// acknowledges once [`PendingAcks::taken`] has come.
+    /// Sends a QoS 1 or 2 message. Resolves once the message is queued for every peer in the fan-out and for peers that
+    /// subscribed in the meantime; this wait is the publisher's backpressure. To preserve order, the caller must await
+    /// it before sending the publisher's next message. The caller acknowledges the message once [`PendingAcks::taken`]
+    /// resolves.
     fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> Queueing;
 
-    /// True when a spread concerns no other node, and none came to want the message since it was decided: then there is
-    /// nothing to [`publish`](PeerPublisher::publish), and whoever asks is spared the wait.
+    /// Returns true if the fan-out includes no other node and no node has subscribed since it was computed. The caller
+    /// can then skip [`publish`](PeerPublisher::publish).
     fn concerns_nobody(&self, spread: &FanOut) -> bool;
 }
 
-/// Comes when a message has its place in every queue: most of the time at once.
+/// Resolves when the message is queued for every peer, which is usually immediate.
 pub type Queueing = Either<Ready<PendingAcks>, Pin<Box<dyn Future<Output = PendingAcks> + Send>>>;
 
-/// A message on its way to the other nodes.
-#[must_use = "the publisher is answered once the message is taken"]
+/// The outstanding acknowledgements for a message that was queued for other nodes.
+#[must_use = "the publisher must be acknowledged only after the peers have accepted the message"]
 pub struct PendingAcks {
-    /// Nodes it was to be queued for.
+    /// Number of nodes that the message was addressed to.
     pub nodes: usize,
-    /// Comes when each of them has taken charge, or is live no more.
-    /// It is bounded by the lease of a peer that does not answer. Check the own lease after it: who lost it
-    /// meanwhile may have been counted out.
+    /// Resolves when each peer has accepted the message or is no longer live, so the lease of an unresponsive peer
+    /// bounds the wait. Check this node's lease afterwards: if it expired, the other nodes may have treated this node
+    /// as dead.
     pub taken: Pin<Box<dyn Future<Output = PeerAcks> + Send>>,
 }
 
-/// What the other nodes answered to a message.
+/// The combined responses of the other nodes to a message.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PeerAcks {
-    /// The shared groups that a node was chosen for and did not serve.
+    /// The shared groups for which the chosen node did not deliver the message.
     pub unserved: Vec<Unserved>,
-    /// As in [`PartTaken`], on any of them.
+    /// True if any peer reported [`PartTaken::rejected`].
     pub rejected: bool,
 }
 
 impl PendingAcks {
-    /// Nobody else is concerned.
+    /// Returns a value for a message that goes to no other node.
     pub fn none() -> Self {
         PendingAcks { nodes: 0, taken: Box::pin(ready(PeerAcks::default())) }
     }
 
-    /// It has its place in every queue.
+    /// Wraps the value in a future that is already complete.
     pub fn queued(self) -> Queueing {
         Either::Left(ready(self))
     }
@@ -166,17 +169,14 @@ impl PendingAcks {
 
 impl fmt::Debug for PendingAcks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Charge").field("nodes", &self.nodes).finish_non_exhaustive()
+        f.debug_struct("PendingAcks").field("nodes", &self.nodes).finish_non_exhaustive()
     }
 }
 
-/// Downward call: what concerns one client alone, to the node that owns its claim. Implemented over the mesh.
+/// Sends requests for a single client over the mesh to the node that owns its claim.
 #[async_trait]
 pub trait OwnerLinks: Send + Sync + 'static {
-    /// `true` when the connection of that epoch took it.
-    ///
-    /// # Errors
-    /// See [`CallError`].
+    /// Delivers a message to the client. Returns true if the connection with this epoch accepted it.
     async fn deliver_to_owner(
         &self,
         node: &NodeName,
@@ -185,10 +185,8 @@ pub trait OwnerLinks: Send + Sync + 'static {
         message: Arc<Message>,
     ) -> Result<bool, CallError>;
 
-    /// Changes the keep-alive of the connection of that epoch.
-    ///
-    /// # Errors
-    /// See [`KeepAliveError`]; not connected means that no connection of that epoch is there.
+    /// Changes the keep-alive of the connection with this epoch. Returns [`KeepAliveError::NotConnected`] if there is
+    /// no such connection.
     async fn change_keep_alive(
         &self,
         node: &NodeName,
@@ -198,23 +196,24 @@ pub trait OwnerLinks: Send + Sync + 'static {
     ) -> Result<(), KeepAliveError>;
 }
 
-/// What became of a part of a message.
+/// The result of delivering a message to the selected subscribers on one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PartTaken {
-    /// The groups named in the part that nobody here could take it for, unless nobody is to try again (QoS 0).
+    /// The requested shared groups in which no local member accepted the message. Empty for QoS 0, which is not
+    /// retried.
     pub unserved: Vec<Arc<str>>,
-    /// A QoS 1 or 2 delivery met a slow consumer: so long the publisher's acknowledgement should wait.
+    /// How long to delay the publisher's acknowledgement, because a QoS 1 or 2 subscriber is slow.
     pub wait: Option<Duration>,
     /// A queue was full, and the queue policy is `reject`.
     pub rejected: bool,
 }
 
-/// Upward call: a message that a peer, or a due will, hands to this node's subscribers.
+/// Delivers forwarded messages and due wills to this node's subscribers. Implemented by the broker.
 pub trait DeliveryTarget: Send + Sync + 'static {
-    /// Delivers to the matching sessions of this node only. Never blocks. Where a QoS 1 or 2 delivery met a slow consumer
-    /// it returns how long the publisher's acknowledgement should wait, so that its queue does not overflow.
+    /// Delivers to the matching sessions on this node only. Never blocks. If a QoS 1 or 2 subscriber is slow, returns
+    /// how long to delay the publisher's acknowledgement so that the subscriber's queue does not overflow.
     fn deliver_local(&self, message: Arc<Message>) -> Option<Duration>;
 
-    /// Delivers a part of a message, which other nodes have the rest of. Never blocks.
+    /// Delivers to the local subscribers that `part` selects; other nodes deliver to the rest. Never blocks.
     fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> PartTaken;
 }

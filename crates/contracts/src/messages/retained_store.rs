@@ -1,4 +1,4 @@
-//! The replicated store of retained messages as the broker sees it.
+//! The broker's interface to the replicated store of retained messages.
 
 use async_trait::async_trait;
 use rollcall_retained::RetainedCursor;
@@ -6,76 +6,71 @@ use rollcall_types::{Message, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::{sync::Arc, time::Duration};
 
-/// Retained messages of the whole cluster, from any node.
+/// Gives any node access to the retained messages of the whole cluster.
 #[async_trait]
 pub trait RetainedStore: Send + Sync + 'static {
-    /// Keeps the message under its topic, or clears the topic where the payload is empty, and returns once that is
-    /// committed on a quorum. Messages of this node to one topic are applied in the order of the calls.
+    /// Stores the message under its topic, or clears the topic if the payload is empty. Returns once a quorum has
+    /// committed the change. This node's messages to one topic are applied in call order.
     async fn keep(&self, message: Arc<Message>) -> Result<(), RetainError>;
 
-    /// As [`Self::keep`], without waiting for what becomes of it. Never blocks.
-    ///
-    /// # Errors
-    /// When it could not be queued.
+    /// Like [`Self::keep`], but does not wait for the commit. Never blocks. Fails if the message cannot be queued.
     fn keep_soon(&self, message: Arc<Message>) -> Result<(), RetainError>;
 
-    /// The next messages whose topics a valid filter matches, one partition after the other. Each partition's part is
-    /// linearizable, or there is no answer.
+    /// Returns the next page of messages that match a valid filter, reading the partitions in turn. The read of each
+    /// partition is linearizable, or the call fails.
     async fn matching(&self, filter: &str, from: RetainedPlace) -> Result<RetainedPage, RetainedReadError>;
 }
 
-/// Where a page begins: the default is the beginning.
+/// The position at which a page starts. The default is the start of the store.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RetainedPlace {
-    /// In which partition.
     pub partition: PartitionId,
-    /// Where in it; `None` at its beginning.
+    /// The position within the partition; `None` for its start.
     pub within: Option<RetainedCursor>,
 }
 
 impl RetainedPlace {
-    /// Behind this topic of a partition, for who takes but the beginning of a page.
+    /// Returns the position after this topic, for a caller that consumed only the first part of a page.
     #[must_use]
     pub fn behind(partition: PartitionId, topic: &str) -> Self {
         RetainedPlace { partition, within: Some(RetainedCursor::behind(topic)) }
     }
 }
 
-/// Some of the messages.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RetainedPage {
-    /// With RETAIN set and what is left of their expiry. Bounded in number and bytes; may be empty.
+    /// The messages, with RETAIN set and their remaining expiry. Limited in count and bytes; may be empty.
     pub messages: Vec<Message>,
-    /// Where the next page begins; `None` when this was the last.
+    /// Where the next page starts; `None` on the last page.
     pub next: Option<RetainedPlace>,
-    /// Places of the messages that were kept a moment ago, in order, and how long ago that was.
+    /// The index and age of each message in this page that was stored very recently, in index order.
     pub recent: Vec<(usize, Duration)>,
 }
 
-/// Why a message was not kept.
+/// Why a retained message was not stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RetainError {
-    /// A limit of retained messages is reached. Not applied; do not retry.
-    #[error("the limit of retained messages is reached")]
+    /// Not applied; do not retry.
+    #[error("the retained message limit is reached")]
     LimitReached,
-    /// Larger than a retained message may be. Not applied; do not retry.
+    /// Not applied; do not retry.
     #[error("the message is too large to be retained")]
     TooLarge,
-    /// Too many wait already. Not applied; retry later.
-    #[error("too many retained messages wait")]
+    /// Not applied; retry later.
+    #[error("too many retained messages are waiting to be stored")]
     Busy,
-    /// No quorum in time: whether it was applied is unknown. Retry later.
+    /// No quorum responded in time, so the change may or may not have been applied. Retry later.
     #[error("no quorum for the topic's partition")]
     Unavailable,
-    /// This node's incarnation is over or not yet begun: retry on another node. Whether it was applied is unknown.
-    #[error("this node serves no clients now")]
+    /// This node's incarnation has ended or has not started. The change may have been applied. Retry on another node.
+    #[error("this node is not serving clients")]
     NotServing,
 }
 
-/// Why there is no answer. Retry later; nothing happened.
+/// Why a read of retained messages failed. Retry later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RetainedReadError {
-    /// No quorum confirmed a read point in time, or no node with a replica answered.
-    #[error("no quorum confirmed the answer in time")]
+    /// No quorum confirmed a read point in time, or no node with a replica responded.
+    #[error("no quorum confirmed the read in time")]
     NoQuorum,
 }

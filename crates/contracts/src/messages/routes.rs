@@ -1,49 +1,50 @@
-//! How a node's broker announces its subscriptions to the other nodes, and how it learns those of the inbox groups.
+//! Interfaces through which a broker announces its subscriptions to other nodes and learns those of the inbox groups.
 
 use rollcall_inbox::Route;
 use rollcall_types::{InboxGroup, LogIndex};
 use std::pin::Pin;
 
-/// Resolves once every other live node has the earlier announcements. False if one cannot be reached.
+/// Resolves once every other live node has received the earlier route announcements; false if a node is unreachable.
 pub type Announced = Pin<Box<dyn Future<Output = bool> + Send>>;
 
-/// Downward call: the filters of this node's subscribers, for the other nodes. Implemented over the mesh.
+/// Announces the filters of this node's subscribers to the other nodes over the mesh.
 pub trait RouteBoard: Send + Sync + 'static {
-    /// One subscription more with this filter, which is not shared. Never blocks; changes of one filter are announced in
-    /// the order of the calls. `qos_0_only`: it gets its other messages through an inbox.
+    /// Counts a new non-shared subscription to this filter. Never blocks. Changes to one filter are announced in call
+    /// order. `qos_0_only` means that the subscriber receives QoS 1 and 2 messages through an inbox.
     fn route_added(&self, filter: &str, qos_0_only: bool);
 
-    /// One subscription less with this filter.
+    /// Counts the removal of one subscription to this filter.
     fn route_removed(&self, filter: &str, qos_0_only: bool);
 
-    /// The members of a shared group, named by its whole filter `$share/group/filter`, from now on: those with a
-    /// connection, or else all there are, `away`. Connected members that get only QoS 0 messages here are counted apart.
+    /// Sets the member count of a shared group, identified by its full filter `$share/group/filter`. `count` is the
+    /// number of connected members; if none is connected, it is the total and `away` is true. Connected members that
+    /// receive only QoS 0 messages on this node are counted separately.
     fn members(&self, group: &str, count: u32, away: bool, qos_0_only: u32);
 
-    /// The next page of the routes currently announced, in the order of filters: behind `after` (from the first, where that is
-    /// empty), beginning with `prefix`; each with how many subscriptions it stands for, of both kinds.
+    /// Returns a sorted page of the announced routes that start with `prefix` and follow `after` (empty for the first
+    /// page). Each route comes with its number of subscriptions, including the QoS 0-only ones.
     fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)>;
 
-    /// Waits for the other nodes: from then on whatever they accept reaches the subscriptions announced before this call.
-    /// `None` when there is no other. A node that does not answer is counted out with its lease.
+    /// Returns a future that resolves once messages accepted by any other node reach the subscriptions announced before
+    /// this call; `None` if there is no other node. An unresponsive node is awaited until its lease expires.
     fn announce(&self) -> Option<Announced>;
 
-    /// True once every node with a lease, this one included, has followed the group's routes up to this entry. A node that
-    /// does not answer is waited for until it is counted out. The wait is bounded; false if it ran out.
+    /// Resolves to true once every node with a lease, including this one, has applied the group's routes up to this
+    /// entry. An unresponsive node is awaited until it is no longer live. Resolves to false on timeout.
     fn inbox_routes_known(&self, group: InboxGroup, index: LogIndex) -> Announced;
 }
 
-/// Upward call: the routes of the inbox groups, as this node follows them.
+/// Receives the route changes that this node reads from the inbox groups.
 pub trait InboxRouteSink: Send + Sync + 'static {
-    /// Applies these in order. Every later spread regards them.
+    /// Applies the route changes in order. Every later fan-out uses them.
     fn set_inbox_routes(&self, group: InboxGroup, routes: &[Route]);
 }
 
-/// Downward call: how far the nodes have followed the routes of the inbox groups.
+/// Reports how far the nodes have applied the routes of the inbox groups.
 pub trait InboxRouteProgress: Send + Sync + 'static {
-    /// Answers `PeerPublisher::inbox_routes_pending`.
+    /// Implements `PeerPublisher::inbox_routes_pending`.
     fn pending(&self) -> Option<Announced>;
 
-    /// Answers [`RouteBoard::inbox_routes_known`].
+    /// Implements [`RouteBoard::inbox_routes_known`].
     fn known(&self, group: InboxGroup, index: LogIndex) -> Announced;
 }

@@ -1,4 +1,4 @@
-//! The way of sessions between nodes. What is said is the brokers' own affair; the mechanism carries bytes.
+//! The transport for moving sessions between nodes. It carries opaque bytes; the broker defines the protocol.
 
 use crate::CallError;
 use async_trait::async_trait;
@@ -6,27 +6,23 @@ use bytes::Bytes;
 use rollcall_types::NodeId;
 use std::time::Duration;
 
-/// Downward call: one broker asks another about a session. Implemented over the mesh.
+/// Sends session requests to the brokers of other nodes over the mesh.
 #[async_trait]
 pub trait SessionLinks: Send + Sync + 'static {
-    /// This node.
     fn me(&self) -> NodeId;
 
-    /// The other nodes that serve, or may soon.
+    /// Returns the other nodes that are serving or about to serve.
     fn others(&self) -> Vec<NodeId>;
 
-    /// Whether a node has a way to be asked, as far as is known.
+    /// Returns true if the node is believed to be reachable.
     fn is_reached(&self, _node: NodeId) -> bool {
         true
     }
 
-    /// Asks the broker of a node.
-    ///
-    /// # Errors
-    /// See [`CallError`].
+    /// Sends a request to a node's broker and waits for the response.
     async fn ask(&self, node: NodeId, request: Bytes, within: Duration) -> Result<Bytes, CallError>;
 
-    /// Returns once a node has taken every message that was queued for it by this node before the call, or serves no
-    /// more.
+    /// Waits until the node has accepted every message that this node queued for it before the call, or has stopped
+    /// serving.
     async fn flush(&self, node: NodeId);
 }

@@ -1,7 +1,7 @@
-//! Every partition's feed, read from any node: what a stream of presence events is made of.
+//! The interface for reading the feeds of all partitions from any node. Presence event streams are built on it.
 //!
-//! A reader keeps one position for each partition. Entries of one partition come in the order of its log, and so do those
-//! of one client; between partitions there is no order.
+//! A reader keeps one position per partition. The entries of one partition, and therefore of one client, arrive in log
+//! order. There is no order between partitions.
 
 use crate::StatusError;
 use async_trait::async_trait;
@@ -9,51 +9,50 @@ use rollcall_presence::FeedEntry;
 use rollcall_types::{FeedPosition, NodeId, NodeName, PartitionId};
 use std::{sync::Arc, time::Duration};
 
-/// The feeds of all partitions, whether or not they have a replica here.
+/// Reads the feeds of all partitions, including those without a local replica.
 #[async_trait]
 pub trait PresenceFeeds: Send + Sync + 'static {
-    /// Which feeds there are; `None` while the node does not know yet.
+    /// Describes the cluster's feeds; `None` until this node knows them.
     fn feeds(&self) -> Option<FeedsKnown>;
 
-    /// Entries behind these positions, one for each partition in their order; waits for the first of them, at most this
-    /// long. `limit` is about how many of all partitions together.
+    /// Returns the entries after the given positions (one per partition, in partition order), waiting up to the timeout
+    /// for the first entry. `limit` is an approximate total over all partitions.
     async fn next(&self, after: &[FeedPosition], limit: usize, within: Duration) -> Result<FeedBatch, FeedError>;
 
-    /// A position of each partition, in their order, that everything lies before which was committed before this call.
-    /// It takes a quorum.
+    /// Returns, for each partition in order, a position that covers everything committed before this call. Needs a
+    /// quorum.
     async fn confirm(&self) -> Vec<Result<FeedPosition, StatusError>>;
 
-    /// The name of a node that entries speak of.
+    /// Returns the name of a node that feed entries refer to.
     fn name_of(&self, node: NodeId) -> Option<NodeName>;
 }
 
-/// Which feeds there are.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FeedsKnown {
-    /// The history that positions belong to: they mean nothing in another.
+    /// Identifies the log history. Positions from a different history are invalid.
     pub history: String,
     /// Number of partitions.
     pub partitions: u16,
 }
 
-/// What was read.
+/// The result of one read of the feeds.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct FeedBatch {
-    /// In the order of the log within each partition.
+    /// In log order within each partition.
     pub entries: Vec<(PartitionId, Arc<FeedEntry>)>,
-    /// For each partition: with these entries, everything up to here was read. Never before where it was read from.
+    /// For each partition, the position reached after these entries. Never earlier than the requested position.
     pub through: Vec<FeedPosition>,
-    /// Partitions that nobody could be asked about now. Nothing of them was left out: their position stays.
+    /// Partitions that could not be read. Their positions are unchanged, so no entries are skipped.
     pub unread: Vec<PartitionId>,
 }
 
-/// Why nothing was read.
+/// Why a feed read failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FeedError {
-    /// Entries behind the position are no longer kept. Reading on would leave them out: begin afresh.
-    #[error("the feed of partition {0} is no longer kept from this position on")]
+    /// Entries after the position have been discarded. Continuing would skip them, so the reader must start again.
+    #[error("the feed of partition {0} no longer retains the entries after this position")]
     Gone(PartitionId),
-    /// The node is starting or stopping. May be read elsewhere.
+    /// The node is starting or stopping. Retry on another node.
     #[error("the node is not ready")]
     NotReady,
 }

@@ -1,4 +1,4 @@
-//! The replicated presence store.
+//! Interfaces to the replicated presence store.
 
 pub(crate) mod feeds;
 pub(crate) mod queries;

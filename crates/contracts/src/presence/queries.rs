@@ -1,5 +1,5 @@
-//! Larger questions than "is this client online?": many clients at once, all that is known of one, pages of clients,
-//! and waiting for a change. Each is linearizable or an error, whole or not at all.
+//! Presence queries beyond a single status check: batches, client details, client lists and waiting for a change. Each
+//! query returns a complete, linearizable result or an error.
 
 use crate::{StatusAnswer, StatusError};
 use async_trait::async_trait;
@@ -7,24 +7,24 @@ use rollcall_presence::{ClientFacts, Offline, OwedWill, PagePlace};
 use rollcall_types::{ClientId, ClusterTime, LogIndex, NodeName, PartitionId};
 use std::time::Duration;
 
-/// Asked from any node.
+/// Runs presence queries from any node.
 #[async_trait]
 pub trait PresenceQueries: Send + Sync + 'static {
-    /// Which of these are online? One read point for each partition concerned; answers in the order asked, duplicates
-    /// included.
+    /// Returns the status of each client in request order, including duplicates. Uses one read point per partition.
     async fn statuses(&self, client_ids: Vec<ClientId>) -> Result<Vec<StatusAnswer>, StatusError>;
 
-    /// All that is known of a client.
+    /// Returns everything that is recorded about a client.
     async fn presence(&self, client_id: ClientId) -> Result<PresenceAnswer, StatusError>;
 
-    /// The will that the client owes: that of its connection, or one that waits since its end.
+    /// Returns the client's pending will: that of its current connection, or one that is still unpublished after a
+    /// disconnect.
     async fn will(&self, client_id: ClientId) -> Result<Option<OwedWill>, StatusError>;
 
-    /// The next clients in the order of their ids. A client that is on record from the first page to the last, and that
-    /// the question always fits, is on exactly one page.
+    /// Returns the next page of clients, ordered by id. A client that exists and matches the query throughout the
+    /// listing appears on exactly one page.
     async fn clients(&self, question: ClientsQuestion) -> Result<ClientsPage, StatusError>;
 
-    /// Waits until the client is online, or offline, and answers then; or answers how it is when the time is over.
+    /// Waits until the client's status equals `online`, or until the timeout, and returns the status at that time.
     async fn status_when(
         &self,
         client_id: ClientId,
@@ -33,65 +33,58 @@ pub trait PresenceQueries: Send + Sync + 'static {
     ) -> Result<StatusAnswer, StatusError>;
 }
 
-/// A client on record, with the name of its node.
+/// A client's presence record, with the name of its node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KnownClient {
-    /// What is known of it.
     pub facts: ClientFacts,
-    /// Name of the owner's node, while online.
+    /// Name of the owner's node while the client is online.
     pub node: Option<NodeName>,
-    /// How its last connection ended that has ended; on a page, only of who is offline.
+    /// The client's most recent disconnect. In a client list, this is set only for offline clients.
     pub last_end: Option<Offline>,
 }
 
-/// The answer to [`PresenceQueries::presence`].
+/// The result of [`PresenceQueries::presence`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PresenceAnswer {
-    /// The client's partition.
     pub partition: PartitionId,
-    /// The read position in that partition's log.
+    /// The index in the partition's log at which the result was read.
     pub index: LogIndex,
-    /// How long a node may serve without a word from the others, in milliseconds.
+    /// The lease duration: how long a node may serve clients without contact with the cluster.
     pub lease_ms: u32,
-    /// `None` for a client that was never seen, or is forgotten.
+    /// `None` if the client never connected or its record was removed.
     pub client: Option<KnownClient>,
 }
 
-/// Which clients, and from where on. All filters given must hold.
+/// Selects a page of clients. A client must match all given filters.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClientsQuestion {
-    /// The id begins with this.
+    /// Matches client ids with this prefix.
     pub prefix: String,
-    /// Online on the node of this name.
+    /// Matches clients that are online on this node.
     pub node: Option<NodeName>,
-    /// The account of the last connection is this.
+    /// Matches the user of the client's last connection.
     pub username: Option<String>,
-    /// Online, or offline.
     pub online: Option<bool>,
-    /// In its present state since then, or since later.
+    /// Matches clients that entered their current state at or after this time.
     pub since: Option<ClusterTime>,
-    /// Where to go on; `None` at the beginning.
+    /// Where the page starts; `None` for the first page.
     pub from: Option<PagePlace>,
-    /// Most clients on the page.
+    /// Maximum number of clients on the page.
     pub limit: usize,
 }
 
-/// A client on a page.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedClient {
-    /// What is known of it.
     pub client: KnownClient,
-    /// Its partition.
     pub partition: PartitionId,
-    /// The read position in that partition's log.
+    /// The index in the partition's log at which the client was read.
     pub index: LogIndex,
 }
 
-/// A page of clients.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClientsPage {
-    /// In the order of their ids. May be fewer than asked for, and none at all, before the end.
+    /// Ordered by client id. Any page may be shorter than the limit, or empty.
     pub clients: Vec<ListedClient>,
-    /// Go on behind this id; `None` at the end, and only there.
+    /// The id after which the next page starts; `None` only on the last page.
     pub next: Option<ClientId>,
 }

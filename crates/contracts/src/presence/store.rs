@@ -1,30 +1,27 @@
-//! The replicated presence store as the broker and the gateway see it.
+//! The interface of the replicated presence store for the broker and the HTTP gateway.
 
 use async_trait::async_trait;
 use rollcall_presence::{ClaimDetails, ClientFacts, Displaced};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, LogIndex, NodeName, PartitionId};
 use std::{pin::Pin, sync::Arc, time::Instant};
 
-/// Claims, releases and linearizable questions, from any node.
+/// Commits claims and releases, and runs linearizable status queries, from any node.
 #[async_trait]
 pub trait PresenceStore: Send + Sync + 'static {
-    /// Commits a claim on a quorum. When the caller gives up waiting (drops the future), the store queues a release
-    /// behind the claim by itself, so that nothing is left claimed.
+    /// Commits a claim on a quorum. If the caller drops the future, the store queues a release after the claim, so that
+    /// no claim is leaked.
     async fn claim(&self, details: ClaimDetails) -> Result<ClaimGranted, ClaimError>;
 
-    /// Queues the release of a claim. Never blocks; retried until applied or the incarnation is over, whether or not
-    /// anybody awaits the answer.
+    /// Queues the release of a claim. Never blocks. The release is retried until it is applied or the incarnation ends,
+    /// even if the caller drops the future.
     fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> Recorded;
 
-    /// Ends a client's connection, wherever it is. `true` when one was online.
+    /// Closes a client's connection on any node. Returns true if the client was online.
     async fn kick(&self, client_id: ClientId) -> Result<bool, ClaimError>;
 
-    /// Queues what is to stand on record as the keep-alive of a claim of this node's, behind everything that was queued
-    /// for the client before. Never blocks; retried until applied or the incarnation is over, whether or not anybody
-    /// awaits the answer.
-    ///
-    /// # Errors
-    /// When it could not be queued; it will not be recorded then.
+    /// Queues an update of the keep-alive recorded for one of this node's claims, after all earlier operations for the
+    /// client. Never blocks. The update is retried until it is applied or the incarnation ends, even if the caller
+    /// drops the future. An error means that it was not queued and will not be recorded.
     fn record_keep_alive(
         &self,
         _client_id: &ClientId,
@@ -34,12 +31,8 @@ pub trait PresenceStore: Send + Sync + 'static {
         Err(ClaimError::NotServing)
     }
 
-    /// Queues for how long a client's session is kept after its connection's end, where that is another time than its claim
-    /// said; 0: it is over. Whoever served it, and whether or not it has a connection. Otherwise as
-    /// [`Self::record_keep_alive`].
-    ///
-    /// # Errors
-    /// When it could not be queued; it will not be recorded then.
+    /// Queues a session expiry interval that replaces the one in the claim; 0 ends the session. Any node may call this,
+    /// whether the client is connected or not. Ordering, retries and errors are as for [`Self::record_keep_alive`].
     fn record_session_expiry(
         &self,
         _client_id: &ClientId,
@@ -49,134 +42,131 @@ pub trait PresenceStore: Send + Sync + 'static {
         Err(ClaimError::NotServing)
     }
 
-    /// The last claim on record for a client id. Linearizable.
+    /// Returns the last recorded claim of a client id. Linearizable.
     async fn last_claim(&self, _client_id: ClientId) -> Result<Option<ClientFacts>, StatusError> {
         Err(StatusError::NotReady)
     }
 
-    /// Whether a will may be stored with its owner, because every node removes that before it publishes the will.
+    /// Returns true if a will may be stored together with its owner's identity. This requires that every node strips
+    /// the identity before it publishes the will.
     fn stores_will_owners(&self) -> bool {
         false
     }
 
-    /// What this node knows of a claim of its own without asking anybody; `None` when there is no cluster yet.
+    /// Returns the locally known details of one of this node's claims; `None` if the cluster is not formed yet.
     fn claim_known(&self, _client_id: &ClientId, _epoch: Epoch) -> Option<ClaimKnown> {
         None
     }
 
-    /// Is this client online? Linearizable, within `status_deadline_ms`, or an error; never a guess.
+    /// Returns the client's linearizable status within `status_deadline_ms`, or an error.
     async fn status(&self, client_id: ClientId) -> Result<StatusAnswer, StatusError>;
 
-    /// Asks like [`Self::status`], for an asker that has many questions under way: the answer goes to `inbox` under
-    /// `ticket`, together with others, so that one wake-up serves many. Returns when the asker may give up: an answer
-    /// that comes later counts no more. `None` when the store only answers one by one.
+    /// Starts a query like [`Self::status`], for a caller with many queries in flight. The result is sent to the given
+    /// receiver under `ticket`, batched with other results to save wake-ups. Returns the deadline after which the
+    /// caller may ignore the result, or `None` if the store does not support batching.
     fn ask(&self, _client_id: &ClientId, _ticket: u64, _inbox: &Arc<dyn StatusInbox>) -> Option<Instant> {
         None
     }
 
-    /// Waits until every release queued so far was applied, or the deadline passes. `true` when all were.
+    /// Waits until every release queued so far is applied. Returns false if the deadline passes first.
     async fn released(&self, deadline: std::time::Duration) -> bool;
 }
 
-/// Resolves once the record is committed: `true`; `false` if nothing was left for it to apply to. An error means that the
+/// Resolves to true once the update is committed, or to false if its target no longer exists. An error means that the
 /// outcome is not known yet.
 pub type Recorded = Pin<Box<dyn Future<Output = Result<bool, ClaimError>> + Send>>;
 
-/// The same of a keep-alive: `false` when the claim was over before.
+/// The pending result of a keep-alive update; false if the claim had already ended.
 pub type KeepAliveRecorded = Recorded;
 
-/// Where answers to [`PresenceStore::ask`] go.
+/// Receives the results of [`PresenceStore::ask`].
 pub trait StatusInbox: Send + Sync + 'static {
-    /// Answers with their tickets. Never blocks.
+    /// Delivers a batch of results with their tickets. Never blocks.
     fn answers(&self, answers: Vec<(u64, Result<StatusAnswer, StatusError>)>);
 }
 
 /// A committed claim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClaimGranted {
-    /// The epoch of this connection.
     pub epoch: Epoch,
-    /// The online claim it displaced.
+    /// The online claim that this claim replaced.
     pub displaced: Option<Displaced>,
-    /// The epoch with which the session began: 0 for one from before the inbox groups, or from a backup. `None` until they
-    /// are founded.
+    /// The epoch at which the session started; 0 for a session that predates the inbox groups or was restored from a
+    /// backup. `None` until the inbox groups are bootstrapped.
     pub session: Option<Epoch>,
 }
 
-/// Where a claim belongs, and what a replica here says of it.
+/// The details of a claim that are available without contacting another node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClaimKnown {
-    /// The client's partition.
     pub partition: PartitionId,
-    /// Cluster time of the claim; `None` where there is no replica of the partition here, or it is not that far yet.
+    /// Cluster time of the claim; `None` if this node has no replica of the partition or has not applied the claim yet.
     pub connected_at: Option<ClusterTime>,
 }
 
 /// Why a claim was not granted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClaimError {
-    /// No quorum answered in time; whether it was applied is unknown, a release follows it. Retry later.
+    /// No quorum responded in time. The claim may have been applied, so a release is queued after it. Retry later.
     #[error("no quorum for the client's partition")]
     Unavailable,
-    /// This node's incarnation is over or not yet begun. Retry on another node. Not applied.
-    #[error("this node serves no clients now")]
+    /// This node's incarnation has ended or has not started. Not applied; retry on another node.
+    #[error("this node is not serving clients")]
     NotServing,
-    /// A newer claim displaced this one before it was answered. Applied; do not retry.
+    /// A newer claim replaced this one before the response. Applied; do not retry.
     #[error("displaced by a newer connection")]
     Displaced,
-    /// Another account holds the client id, or left a session there that is still kept. Not applied; do not retry.
-    #[error("the client id is held by another account")]
+    /// Another user holds the client id or has an unexpired session with it. Not applied; do not retry.
+    #[error("the client id is held by another user")]
     OtherAccount,
-    /// Too many claims wait already. Not applied; retry later.
-    #[error("too many connects wait")]
+    /// Not applied; retry later.
+    #[error("too many connection attempts are pending")]
     Busy,
-    /// The facts of the connection, its will above all, are larger than a claim may be. Not applied; do not retry.
-    #[error("the will and the facts of the connection are too large")]
+    /// The connection's details, mainly its will, exceed the size limit of a claim. Not applied; do not retry.
+    #[error("the will and the connection details are too large")]
     TooLarge,
 }
 
-/// A linearizable answer.
+/// The linearizable result of a status query.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StatusAnswer {
-    /// Online or not.
     pub online: bool,
-    /// The client's partition.
     pub partition: PartitionId,
-    /// The read position in that partition's log.
+    /// The index in the partition's log at which the status was read.
     pub index: LogIndex,
-    /// Epoch of the last claim on record.
+    /// Epoch of the last recorded claim.
     pub epoch: Option<Epoch>,
-    /// Name of the owner's node, while online.
+    /// Name of the owner's node while the client is online.
     pub node: Option<NodeName>,
 }
 
-/// Why there is no answer. All may be retried; nothing happened.
+/// Why a presence query failed. Every error is safe to retry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum StatusError {
     /// No quorum confirmed a read point within the deadline.
-    #[error("no quorum confirmed the answer in time")]
+    #[error("no quorum confirmed the read in time")]
     NoQuorum,
-    /// Too many questions wait already.
-    #[error("too many questions wait")]
+    #[error("too many queries are pending")]
     Busy,
     /// The node is starting or stopping.
     #[error("the node is not ready")]
     NotReady,
 }
 
-/// Upward call: the store notifies the broker that a connection of this node has lost its claim.
+/// Notifies the broker that a connection on this node has lost its claim.
 pub trait ConnectionEnding: Send + Sync + 'static {
-    /// The claim of `epoch` is over, and with it all earlier ones of the client. A later one is not concerned. Never blocks.
+    /// Reports that the client's claims up to and including `epoch` have ended. Later claims are not affected. Never
+    /// blocks.
     fn claim_ended(&self, client_id: &ClientId, epoch: Epoch, kind: EndingKind);
 }
 
-/// How a claim was ended by others.
+/// Why a claim ended without a release by its owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EndingKind {
     /// A newer connection took the client id (v5: DISCONNECT 0x8E).
     Takeover,
-    /// An operator ended it (v5: DISCONNECT 0x98).
+    /// An operator closed the connection (v5: DISCONNECT 0x98).
     Kicked,
-    /// The node's incarnation is over: close without a word.
+    /// The node's incarnation has ended. The connection is closed without a DISCONNECT packet.
     NodeLost,
 }

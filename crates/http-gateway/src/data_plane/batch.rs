@@ -1,4 +1,4 @@
-//! `POST /client-ids/status`: many clients in one question. All of them are answered, or none.
+//! `POST /client-ids/status`: queries the status of many clients. The batch succeeds or fails as a whole.
 
 use crate::{
     data_plane::worker::Worker,
@@ -14,17 +14,15 @@ use rollcall_types::ClientId;
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, collections::BTreeMap, pin::pin};
 
-/// Most ids in one batch.
 pub(crate) const BATCH_IDS_MAX: usize = 1000;
-/// Largest body of a batch.
 pub(crate) const BATCH_BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Of one answer, beside its client id, as most are.
+/// Typical size of one JSON result without its client id. Used to preallocate the response.
 const BYTES_BESIDE_THE_ID: usize = 112;
 
-/// Coming back alone does not help there.
+/// The error detail for a batch that is too large for the quota, so that retrying it unchanged cannot succeed.
 const BEYOND_A_SECOND: &str =
-    "the instance's quota admits fewer ids than these in one second at this node: ask for fewer at once";
+    "the batch has more client ids than this node's share of the quota allows per second; send smaller batches";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -33,14 +31,14 @@ struct Asked<'a> {
     client_ids: Vec<Text<'a>>,
 }
 
-/// Part of the body, where nothing in it is escaped.
+/// A JSON string, borrowed from the request body unless it contains escapes.
 #[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl Worker {
     pub(crate) async fn batch(&self, request: &mut Request) -> Result<Response<Bytes>, Problem> {
         if let Err(problem) = self.admit(request).await {
-            // Read and forgotten where it is small, so that the refusal is read before the connection ends.
+            // Drain a small body, so that the client can read the error before the connection closes.
             let _unread = body::ignore(request).await;
             return Err(problem);
         }
@@ -58,14 +56,15 @@ impl Worker {
         let future = pin!(self.parts.questions.statuses(client_ids));
         let answers = InRuntime { runtime: &self.parts.runtime, future }.await?;
         if answers.len() != asked.client_ids.len() {
-            // Answers that cannot be told apart are none.
+            // Results are matched to client ids by position, so they are unusable if the counts differ.
             return Err(Problem::from(rollcall_contracts::StatusError::NoQuorum));
         }
         Ok(answered(&asked.client_ids, &answers))
     }
 }
 
-/// Whatever the request calls its body: `curl -d` and many libraries call everything a form.
+/// Parses the body as JSON regardless of `Content-Type`, because `curl -d` and many libraries label every body as a
+/// form.
 fn asked(body: &[u8]) -> Result<Asked<'_>, Problem> {
     // UTF-8 is checked once here, and not for each id.
     let text = std::str::from_utf8(body::json(body)).map_err(|_| Problem::BAD_JSON)?;
@@ -81,7 +80,7 @@ fn client_ids(asked: &Asked<'_>, bytes_max: usize) -> Result<Vec<ClientId>, Prob
         ids if ids > BATCH_IDS_MAX => return Err(Problem::TOO_MANY_CLIENT_IDS),
         _ => {}
     }
-    // Collected into a `Result`, they would have to be moved again and again: it forgets how many they are.
+    // Collecting into a `Result` loses the size hint and would reallocate repeatedly.
     let mut ids = Vec::with_capacity(asked.client_ids.len());
     for (place, Text(id)) in asked.client_ids.iter().enumerate() {
         ids.push(checked(id, bytes_max).map_err(|error| Problem::from(error).at(place))?);
@@ -89,8 +88,8 @@ fn client_ids(asked: &Asked<'_>, bytes_max: usize) -> Result<Vec<ClientId>, Prob
     Ok(ids)
 }
 
-/// The names are written as they are: for a thousand ids, a serializer that looks each time whether one of six names holds
-/// something to escape takes longer than all the rest. What the ids of a partition have in common is written once, and copied.
+/// Builds the JSON response by hand. For 1000 ids, a serializer that checks the six field names for escapes each time
+/// takes longer than the rest of the request. The suffix shared by all ids of a partition is formatted once and copied.
 fn answered(client_ids: &[Text<'_>], answers: &[StatusAnswer]) -> Response<Bytes> {
     let ids: usize = client_ids.iter().map(|Text(client_id)| client_id.len()).sum();
     let mut body = Vec::with_capacity(ids + answers.len() * BYTES_BESIDE_THE_ID + 16);
@@ -99,7 +98,7 @@ fn answered(client_ids: &[Text<'_>], answers: &[StatusAnswer]) -> Response<Bytes
     for (place, (Text(client_id), answer)) in client_ids.iter().zip(answers).enumerate() {
         body.extend_from_slice(if place == 0 { b"{\"client_id\":" } else { b",{\"client_id\":" });
         match client_id {
-            // It lies in the request as it was sent, as a JSON string without anything escaped.
+            // A borrowed id had no escapes in the request, so it needs none in the response.
             Cow::Borrowed(unescaped) => {
                 body.push(b'"');
                 body.extend_from_slice(unescaped.as_bytes());
@@ -120,8 +119,7 @@ fn answered(client_ids: &[Text<'_>], answers: &[StatusAnswer]) -> Response<Bytes
     page(StatusCode::OK, JSON, Bytes::from(body))
 }
 
-/// A value as JSON has it.
 fn push(body: &mut Vec<u8>, value: &(impl Serialize + ?Sized)) {
-    // Texts and numbers, into memory: neither can fail.
+    // Serializing strings and numbers into memory cannot fail.
     drop(serde_json::to_writer(body, value));
 }

@@ -1,5 +1,4 @@
-//! `GET /clients`: pages of clients in the order of their ids, with filters. The management API gives the same pages to its
-//! readers.
+//! `GET /clients`: lists clients in id order, with filters and pagination. The management API uses the same code.
 
 use crate::{
     data_plane::{presence::ClientView, worker::Worker},
@@ -22,17 +21,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Clients on a page when nothing is said.
+/// Default page size.
 const LIMIT_DEFAULT: u64 = 100;
-/// Most clients on a page.
+/// Maximum page size.
 const LIMIT_MAX: u64 = 1000;
-/// So long a list is looked on for its first client; then its page is empty, with a cursor to go on from.
+/// How long to scan for the first matching client before returning an empty page with a cursor.
 const LOOKED_ON_FOR: Duration = Duration::from_secs(2);
 
 const KNOWN: &[&str] = &["client_id", "prefix", "node", "username", "online", "since", "limit", "cursor"];
-/// The same for readers of the management API, who need not say as which client they might connect.
+/// The management API has no `client_id` parameter, because it does not check the permission to connect.
 const KNOWN_TO_MANAGERS: &[&str] = &["prefix", "node", "username", "online", "since", "limit", "cursor"];
-const UNKNOWN_TO_MANAGERS: &str = "the parameters are prefix, node, username, online, since, limit and cursor";
+const UNKNOWN_TO_MANAGERS: &str =
+    "unknown query parameter; valid parameters are prefix, node, username, online, since, limit and cursor";
 
 #[derive(Serialize)]
 struct Page<'a> {
@@ -65,7 +65,7 @@ impl Worker {
         self.page(question).await
     }
 
-    /// The same for a reader of the management API.
+    /// Lists clients for the management API, which has already authorized the caller and charges no quota.
     pub(crate) async fn clients_for_manager(&self, query: Option<&str>) -> Result<Response<Bytes>, Problem> {
         let parameters = Parameters::of(query, KNOWN_TO_MANAGERS, true).map_err(|error| match error {
             BadParameter::Unknown => BadParameter::Value(UNKNOWN_TO_MANAGERS),
@@ -84,7 +84,7 @@ impl Worker {
             let members = self.parts.membership.members();
             match members.iter().any(|member| member.name == *node) {
                 true => {}
-                // A node that is starting knows nobody; that must not read as "there is no such node".
+                // A starting node has no member list yet. Report 503 instead of an unknown node.
                 false if members.is_empty() => return Err(Problem::from(StatusError::NotReady)),
                 false => return Err(Problem::UNKNOWN_NODE_PARAMETER),
             }
@@ -96,7 +96,7 @@ impl Worker {
         let _permit = self.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
         let until = Instant::now() + LOOKED_ON_FOR;
         let mut asked = question.clone();
-        // Where a filter fits few, a part of the clients may have none. A page without any says little.
+        // With a selective filter, a scan may find no match. Keep scanning to avoid returning an empty page.
         let ClientsPage { clients, next } = loop {
             let future = pin!(self.parts.questions.clients(asked.clone()));
             let page = InRuntime { runtime: &self.parts.runtime, future }.await?;
@@ -112,15 +112,15 @@ impl Worker {
     }
 }
 
-/// All but the cursor.
+/// Parses all parameters except the cursor.
 fn question(parameters: &Parameters<'_>) -> Result<ClientsQuestion, BadParameter> {
-    let limit = parameters.number("limit", 1..=LIMIT_MAX, "limit is a whole number from 1 to 1000")?;
-    let since = parameters.number("since", 0..=u64::MAX, "since is a time in milliseconds since 1970")?;
+    let limit = parameters.number("limit", 1..=LIMIT_MAX, "limit must be an integer from 1 to 1000")?;
+    let since = parameters.number("since", 0..=u64::MAX, "since must be a Unix time in milliseconds")?;
     let online = match parameters.get("online") {
         None => None,
         Some("true") => Some(true),
         Some("false") => Some(false),
-        Some(_) => return Err(BadParameter::Value("online is true or false")),
+        Some(_) => return Err(BadParameter::Value("online must be true or false")),
     };
     Ok(ClientsQuestion {
         prefix: parameters.get("prefix").unwrap_or_default().to_owned(),

@@ -1,4 +1,4 @@
-//! `POST /keep-alive`: another keep-alive for a live connection, on whichever node it is.
+//! `POST /keep-alive`: changes the keep-alive of an open connection on any node.
 
 use crate::{
     data_plane::worker::Worker,
@@ -18,12 +18,12 @@ use bytes::Bytes;
 use rollcall_contracts::{ConnectPermission, Role};
 use std::{ops::RangeInclusive, pin::pin};
 
-/// Seconds that a keep-alive may be given.
+/// Allowed keep-alive values, in seconds.
 const INTERVALS_S: RangeInclusive<u64> = 30..=1200;
-const INTERVAL: &str = "interval is a whole number of seconds from 30 to 1200";
+const INTERVAL: &str = "interval must be a whole number of seconds from 30 to 1200";
 
 const KNOWN: &[&str] = &["client-id", "interval", "client_id", "username"];
-const UNKNOWN: &str = "the parameters are client-id, interval, client_id and username";
+const UNKNOWN: &str = "unknown query parameter; valid parameters are client-id, interval, client_id and username";
 
 impl Worker {
     pub(crate) async fn keep_alive(&self, request: &mut Request) -> Result<Response<Bytes>, Problem> {
@@ -40,7 +40,7 @@ impl Worker {
         let most = self.changes.keep_alive_max_s;
         if most > 0 && keep_alive_s > most {
             metrics::counter!(LIMITED_TOTAL, "kind" => "keep_alive_max_s").increment(1);
-            return Err(BadParameter::Value("interval is longer than keep_alive_max_s allows").into());
+            return Err(BadParameter::Value("interval exceeds keep_alive_max_s").into());
         }
         if account.role < Role::Operator {
             let permission =

@@ -1,4 +1,4 @@
-//! The calls of applications, one in each file. A request comes in at `worker.rs`.
+//! The data plane: the HTTP endpoints that applications call, one per file. Requests enter at `worker.rs`.
 
 pub(crate) mod batch;
 pub(crate) mod clients;

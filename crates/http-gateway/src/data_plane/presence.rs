@@ -1,4 +1,4 @@
-//! `GET /clients/{client-id}/presence`: all that is known of one client.
+//! `GET /clients/{client-id}/presence`: returns the presence details of one client.
 
 use crate::{
     data_plane::{route::presence_segment, worker::Worker},
@@ -14,8 +14,7 @@ use rollcall_types::ClientId;
 use serde::Serialize;
 use std::pin::pin;
 
-/// The details of a client, beyond its status. Nothing but `client_id` and `online` is known of a
-/// client that was never seen.
+/// A client's details in JSON responses. For an unknown client, only `client_id` and `online` are set.
 #[derive(Serialize, Default)]
 pub(crate) struct ClientView<'a> {
     pub(crate) client_id: &'a str,
@@ -73,7 +72,7 @@ impl Worker {
         Ok(self.shown(&client_id, &answer))
     }
 
-    /// The same for a reader of the management API, to whom a client that was never seen is not there.
+    /// Returns a client's details for the management API, where an unknown client gets 404.
     pub(crate) async fn presence_for_manager(&self, client_id: ClientId) -> Result<Response<Bytes>, Problem> {
         let answer = self.known(client_id.clone()).await?;
         if answer.client.is_none() {
@@ -104,8 +103,8 @@ impl Worker {
     }
 }
 
-/// How long a client whose network vanished may still be reported online, by the one rule that holds behind every proxy:
-/// MQTT's one and a half keep-alives. Without a keep-alive there is none.
+/// Returns how long a client that lost its network may still be reported online: 1.5 times the keep-alive, as MQTT
+/// specifies. No other bound holds behind every proxy. Returns `None` if the keep-alive is 0.
 fn half_open_bound_ms(keep_alive_s: u16) -> Option<u64> {
     (keep_alive_s > 0).then(|| u64::from(keep_alive_s) * 1500)
 }

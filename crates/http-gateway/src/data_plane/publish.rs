@@ -1,4 +1,4 @@
-//! `POST /topics/{topic}`: a message, by the door that those of MQTT clients take.
+//! `POST /topics/{topic}`: publishes a message through the same code path as an MQTT PUBLISH.
 
 use crate::{
     config::PublishLimits,
@@ -23,13 +23,13 @@ use rollcall_contracts::HttpPublisher;
 use rollcall_types::{ClientId, Message, TopicNameError, check_topic_name, topic_levels};
 use std::pin::pin;
 
-/// What a message is counted as at least.
+/// Each message counts as at least this many bytes against the limit on in-flight payloads.
 pub(crate) const MESSAGE_BYTES_MIN: usize = 1024;
 
 const MESSAGE_ID: HeaderName = HeaderName::from_static("x-message-id");
 const MATCHED: HeaderName = HeaderName::from_static("rollcall-matched");
 
-/// What is known before the body is read.
+/// The parts of a publish request that are known before its body is read.
 struct Announced {
     from: HttpPublisher,
     topic: String,
@@ -41,7 +41,7 @@ impl Worker {
         let announced = match self.announced(request).await {
             Ok(announced) => announced,
             Err(problem) => {
-                // Read and forgotten where it is small, so that the refusal is read before the connection ends.
+                // Drain a small body, so that the client can read the error before the connection closes.
                 let _unread = body::ignore(request).await;
                 return Err(problem);
             }
@@ -64,7 +64,8 @@ impl Worker {
         Ok(answered(taken.matched))
     }
 
-    /// Who publishes what to where: all that can be refused without the body, but for what the broker decides.
+    /// Authenticates the publisher and validates the topic and parameters, before the body is read. The broker runs its
+    /// own checks later.
     async fn announced(&self, request: &Request) -> Result<Announced, Problem> {
         let account = authentication::account(&self.parts, request).await?;
         let topic = topic(topic_segment(request.path()).unwrap_or_default(), self.changes.publish)?;
@@ -82,33 +83,36 @@ impl Worker {
     }
 }
 
-/// The topic of a path segment, decoded exactly once. A plus is a plus, and so a wildcard.
+/// Percent-decodes a topic exactly once and validates it. A `+` is not decoded to a space, so it is rejected as a
+/// wildcard.
 fn topic(raw: &str, limits: PublishLimits) -> Result<String, Problem> {
     let topic = percent_decoded(raw, false).map_err(|error| match error {
-        BadClientId::NotUtf8 => Problem::bad_topic("the topic is not UTF-8"),
-        _ => Problem::bad_topic("the topic has a percent sign without two hexadecimal digits"),
+        BadClientId::NotUtf8 => Problem::bad_topic("the topic is not valid UTF-8"),
+        _ => {
+            Problem::bad_topic("the topic has an invalid percent-escape: % must be followed by two hexadecimal digits")
+        }
     })?;
     check(&topic, limits)?;
     Ok(topic.into_owned())
 }
 
-/// Whether a message may have this topic.
+/// Checks that the topic is a valid MQTT topic name within the configured limits.
 pub(crate) fn check(topic: &str, limits: PublishLimits) -> Result<(), Problem> {
     check_topic_name(topic).map_err(|error| {
         Problem::bad_topic(match error {
             TopicNameError::Empty => "the topic is empty",
             TopicNameError::TooLong => "the topic is longer than 65535 bytes",
             TopicNameError::Null => "the topic contains U+0000",
-            TopicNameError::Wildcard => "the topic contains a wildcard: a message goes to one topic",
+            TopicNameError::Wildcard => "cannot publish to a topic that contains a wildcard (+ or #)",
         })
     })?;
     if limits.topic_bytes_max > 0 && topic.len() > limits.topic_bytes_max {
         limited("topic_bytes_max");
-        return Err(Problem::bad_topic("the topic is longer than topic_bytes_max allows"));
+        return Err(Problem::bad_topic("the topic is longer than topic_bytes_max"));
     }
     if limits.topic_levels_max > 0 && topic_levels(topic) > limits.topic_levels_max {
         limited("topic_levels_max");
-        return Err(Problem::bad_topic("the topic has more levels than topic_levels_max allows"));
+        return Err(Problem::bad_topic("the topic has more levels than topic_levels_max"));
     }
     Ok(())
 }
@@ -117,12 +121,12 @@ fn limited(kind: &'static str) {
     metrics::counter!(LIMITED_TOTAL, "kind" => kind).increment(1);
 }
 
-/// Nothing but its headers.
+/// Builds the success response, which has only headers.
 fn answered(matched: bool) -> Response<Bytes> {
     let mut response = page(StatusCode::OK, "", Bytes::new());
     let headers = response.headers_mut();
     headers.remove(CONTENT_TYPE);
-    // Digits and letters: it cannot fail.
+    // Hex digits are always a valid header value.
     if let Ok(id) = HeaderValue::from_str(&format!("{:032X}", rand::random::<u128>())) {
         headers.insert(MESSAGE_ID, id);
     }

@@ -1,4 +1,4 @@
-//! The parameters of a publish: what MQTT has in the flags and properties of a PUBLISH.
+//! Parses the query parameters of an HTTP publish, which correspond to the flags and properties of an MQTT PUBLISH.
 
 use crate::request::{
     client_id_path::{checked, percent_decoded, percent_decoded_bytes},
@@ -7,8 +7,7 @@ use crate::request::{
 use rollcall_types::{ClientId, MessageProperties, QoS, check_topic_name};
 use std::collections::BTreeMap;
 
-/// Those that are text and stand for one thing. `username` is heard and not believed: the account is that of the
-/// credentials.
+/// The single-valued text parameters. `username` is accepted but ignored, because the credentials determine the user.
 const KNOWN: &[&str] = &[
     "qos",
     "retained",
@@ -19,20 +18,22 @@ const KNOWN: &[&str] = &[
     "PayloadFormatIndicator",
     "MessageExpiryInterval",
 ];
-/// Any bytes.
+/// This parameter's value may be arbitrary bytes.
 const CORRELATION_DATA: &str = "CorrelationData";
-/// `UserProp.N.Key` and `UserProp.N.Value`.
+/// The prefix of `UserProp.N.Key` and `UserProp.N.Value`.
 const USER_PROPERTY: &str = "UserProp.";
-/// Most digits of the number of a user property.
+/// Maximum number of digits of `N` in `UserProp.N.Key`.
 const USER_PROPERTY_DIGITS_MAX: usize = 9;
 
-const UNKNOWN: &str = "the parameters are qos, retained, client_id, username, ResponseTopic, CorrelationData, ContentType, \
-                       PayloadFormatIndicator, MessageExpiryInterval, UserProp.N.Key and UserProp.N.Value";
-const USER_PROPERTY_NAME: &str = "UserProp.N.Key and UserProp.N.Value have a number of at most 9 digits for N";
+const UNKNOWN: &str = "unknown query parameter; valid parameters are qos, retained, client_id, username, ResponseTopic, \
+ CorrelationData, ContentType, PayloadFormatIndicator, MessageExpiryInterval, UserProp.N.Key and \
+ UserProp.N.Value";
+const USER_PROPERTY_NAME: &str =
+    "a user property must be named UserProp.N.Key or UserProp.N.Value, where N has at most 9 digits";
 const USER_PROPERTY_VALUE: &str =
-    "UserProp.N.Key and UserProp.N.Value are UTF-8 without U+0000, and each is there once";
+    "UserProp.N.Key and UserProp.N.Value must each appear exactly once and be valid UTF-8 without U+0000";
 
-/// A publish but for topic and payload.
+/// The options of a publish request, without its topic and payload.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct PublishParameters {
     pub(crate) qos: QoS,
@@ -52,12 +53,12 @@ impl PublishParameters {
             Some("0") => QoS::AtMostOnce,
             None | Some("1") => QoS::AtLeastOnce,
             Some("2") => QoS::ExactlyOnce,
-            Some(_) => return Err(BadParameter::Value("qos is 0, 1 or 2")),
+            Some(_) => return Err(BadParameter::Value("qos must be 0, 1 or 2")),
         };
         let retain = match given.get("retained") {
             None | Some("false") => false,
             Some("true") => true,
-            Some(_) => return Err(BadParameter::Value("retained is true or false")),
+            Some(_) => return Err(BadParameter::Value("retained must be true or false")),
         };
         let client_id = given.get("client_id").map(|text| checked(text, client_id_bytes_max));
         let client_id = client_id.transpose().map_err(BadParameter::ClientId)?;
@@ -69,9 +70,9 @@ fn properties(query: Option<&str>, given: &Parameters<'_>) -> Result<MessageProp
     let utf8_payload = match given.get("PayloadFormatIndicator") {
         None | Some("0") => false,
         Some("1") => true,
-        Some(_) => return Err(BadParameter::Value("PayloadFormatIndicator is 0, or 1 for a payload that is UTF-8")),
+        Some(_) => return Err(BadParameter::Value("PayloadFormatIndicator must be 0, or 1 for a UTF-8 payload")),
     };
-    let expiry = "MessageExpiryInterval is a whole number of seconds from 0 to 4294967295";
+    let expiry = "MessageExpiryInterval must be a whole number of seconds from 0 to 4294967295";
     let expiry_s = given.number("MessageExpiryInterval", 0..=u64::from(u32::MAX), expiry)?;
     let content_type = given.get("ContentType").map(str::to_owned);
     if content_type.as_deref().is_some_and(has_null) {
@@ -79,7 +80,7 @@ fn properties(query: Option<&str>, given: &Parameters<'_>) -> Result<MessageProp
     }
     let response_topic = given.get("ResponseTopic").map(str::to_owned);
     if response_topic.as_deref().is_some_and(|topic| check_topic_name(topic).is_err()) {
-        return Err(BadParameter::Value("ResponseTopic is a topic without wildcards and U+0000"));
+        return Err(BadParameter::Value("ResponseTopic must be a valid topic name, without wildcards or U+0000"));
     }
     Ok(MessageProperties {
         utf8_payload,
@@ -92,7 +93,9 @@ fn properties(query: Option<&str>, given: &Parameters<'_>) -> Result<MessageProp
 }
 
 fn correlation_data(query: Option<&str>) -> Result<Option<Vec<u8>>, BadParameter> {
-    let bad = BadParameter::Value("CorrelationData has a percent sign without two hexadecimal digits");
+    let bad = BadParameter::Value(
+        "CorrelationData has an invalid percent-escape: % must be followed by two hexadecimal digits",
+    );
     let mut data = None;
     for (_, value) in pairs(query).filter(|(name, _)| *name == CORRELATION_DATA) {
         let value = percent_decoded_bytes(value, true).map_err(|_| bad)?.into_owned();
@@ -103,7 +106,7 @@ fn correlation_data(query: Option<&str>) -> Result<Option<Vec<u8>>, BadParameter
     Ok(data)
 }
 
-/// In the order of their numbers, whatever their order in the query.
+/// Returns the user properties sorted by their number `N`, regardless of their order in the query string.
 fn user_properties(query: Option<&str>) -> Result<Vec<(String, String)>, BadParameter> {
     let bad = |sentence| BadParameter::Value(sentence);
     let mut found: BTreeMap<u32, (Option<String>, Option<String>)> = BTreeMap::new();

@@ -1,15 +1,14 @@
-//! What a path of the data plane asks, parsed from the raw path: ids and topics are not decoded here.
+//! Maps a raw request path to a data plane endpoint. Client ids and topics are not decoded here.
 
 use actix_http::Method;
 
-/// Methods of the status query.
 pub(crate) const STATUS_METHODS: &str = "GET, POST, HEAD, OPTIONS";
-/// Methods of a batch, and of what changes something.
+/// Allowed methods of the batch, publish and keep-alive endpoints.
 pub(crate) const POST_METHODS: &str = "POST, OPTIONS";
-/// Methods of what is only read.
+/// Allowed methods of read-only endpoints.
 pub(crate) const READ_METHODS: &str = "GET, HEAD, OPTIONS";
 
-/// A question.
+/// A data plane endpoint.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Route {
     /// `/client-id/{client-id}/status`
@@ -28,7 +27,6 @@ pub(crate) enum Route {
     KeepAlive,
 }
 
-/// All of them.
 #[cfg(test)]
 pub(crate) const ROUTES: [Route; 7] =
     [Route::Status, Route::Batch, Route::Presence, Route::Clients, Route::Events, Route::Publish, Route::KeepAlive];
@@ -56,29 +54,29 @@ impl Route {
         }
     }
 
-    /// Whether it changes something: a refusal says whether it may have happened all the same.
+    /// Returns true if the endpoint changes state. Its 503 responses then include `may_have_happened`.
     pub(crate) fn changes(self) -> bool {
         matches!(self, Route::Publish | Route::KeepAlive)
     }
 
-    /// Whether the method asks it. OPTIONS is answered for all, and asks nothing.
+    /// Returns true if the endpoint's handler serves this method. OPTIONS is handled separately for all endpoints.
     pub(crate) fn takes(self, method: &Method) -> bool {
         *method != Method::OPTIONS && self.methods().split(", ").any(|name| name == method.as_str())
     }
 }
 
-/// The still encoded id of `/client-id/{client-id}/status`; `None` for any other path. The id is one segment: a raw
-/// slash makes it another path.
+/// Returns the percent-encoded id in `/client-id/{client-id}/status`, or `None` for any other path. The id must be a
+/// single segment, so an unencoded slash does not match.
 pub(crate) fn status_segment(path: &str) -> Option<&str> {
     between(path, "/client-id/", "/status")
 }
 
-/// The same of `/clients/{client-id}/presence`.
+/// Returns the percent-encoded id in `/clients/{client-id}/presence`.
 pub(crate) fn presence_segment(path: &str) -> Option<&str> {
     between(path, "/clients/", "/presence")
 }
 
-/// The still encoded topic of `/topics/{topic}`: one segment, too.
+/// Returns the percent-encoded topic in `/topics/{topic}`, which must be a single segment.
 pub(crate) fn topic_segment(path: &str) -> Option<&str> {
     between(path, "/topics/", "")
 }

@@ -1,4 +1,4 @@
-//! `GET /client-id/{id}/status`: is this client online?
+//! `GET /client-id/{id}/status`: returns whether a client is online.
 
 use crate::{
     data_plane::{
@@ -46,7 +46,7 @@ impl Worker {
         let _waiting = self.questions.waiting();
         let future = pin!(self.parts.questions.status_when(client_id, online, within));
         let answer = InRuntime { runtime: &self.parts.runtime, future }.await?;
-        // Much may have changed meanwhile.
+        // Authorize again, because credentials and policies may have changed during the long poll.
         let account = authentication::account(&self.parts, request).await?;
         self.may_ask(&account, connecting_as.as_ref(), request)?;
         Ok(answered(&answer))
@@ -65,7 +65,7 @@ fn answered(answer: &StatusAnswer) -> Response<Bytes> {
         headers.insert(EPOCH, HeaderValue::from(epoch.0));
     }
     if let (true, Some(node)) = (answer.online, &answer.node) {
-        // A name that no header can carry is left out rather than changed.
+        // A node name that is not a valid header value is omitted rather than altered.
         if let Ok(name) = HeaderValue::from_bytes(node.0.as_bytes()) {
             headers.insert(NODE, name);
         }

@@ -1,6 +1,6 @@
-//! The questions of one worker thread: asked together with others, answered many at a time. A wake-up from another
-//! thread costs more than the rest of an answer, so the store sends one message for all answers that come at once, and
-//! this worker hands them out to its own requests without leaving its thread.
+//! Batches the status queries of one worker thread. A cross-thread wake-up costs more than the rest of a query, so the
+//! presence store sends all results that are ready in one message. The worker then dispatches them to its requests on
+//! its own thread.
 
 use actix_web::rt;
 use rollcall_contracts::{PresenceStore, StatusAnswer, StatusError, StatusInbox};
@@ -14,16 +14,16 @@ use std::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-/// How often questions are looked through whose time is over.
+/// Interval at which pending queries are checked for expired deadlines.
 const SWEEP_EVERY: Duration = Duration::from_millis(20);
-/// Most messages that wait for the worker.
+/// Maximum number of result batches queued for the worker.
 const MESSAGES_MAX: usize = 65_536;
 
 type Answer = Result<StatusAnswer, StatusError>;
 type Answers = Vec<(u64, Answer)>;
 type Waiting = Rc<RefCell<HashMap<u64, (Instant, oneshot::Sender<Answer>)>>>;
 
-/// One for each worker.
+/// Tracks the in-flight status queries of one worker.
 pub(crate) struct StatusBatcher {
     presence: Arc<dyn PresenceStore>,
     inbox: Arc<dyn StatusInbox>,
@@ -32,20 +32,20 @@ pub(crate) struct StatusBatcher {
     handing_out: rt::task::JoinHandle<()>,
 }
 
-/// The way from any thread to the worker. Every message answers questions that wait, so it holds no more than there are
-/// connections.
+/// Sends results from any thread to the worker. Each message completes pending queries, so the number of connections
+/// bounds the queue length.
 struct Inbox(mpsc::Sender<Answers>);
 
 impl StatusInbox for Inbox {
     fn answers(&self, answers: Answers) {
-        // An error means that the worker has ended, and its requests with it; or that it stands still, and they end at
-        // their deadline.
+        // Sending fails if the worker has exited, which ends its requests, or if it is stalled, in which case its
+        // requests time out.
         let _ = self.0.try_send(answers);
     }
 }
 
 impl StatusBatcher {
-    /// Opens a batcher on this worker's thread.
+    /// Creates a batcher and spawns its dispatch task on the current worker thread.
     pub(crate) fn open(presence: Arc<dyn PresenceStore>) -> StatusBatcher {
         let (inbox, answers) = mpsc::channel(MESSAGES_MAX);
         let waiting = Waiting::default();
@@ -53,12 +53,12 @@ impl StatusBatcher {
         StatusBatcher { presence, inbox: Arc::new(Inbox(inbox)), waiting, next: Cell::new(0), handing_out }
     }
 
-    /// A linearizable answer, or the reason why there is none.
+    /// Returns the client's status from a linearizable read.
     pub(crate) async fn status(&self, client_id: ClientId) -> Answer {
         let ticket = self.next.get();
         self.next.set(ticket.wrapping_add(1));
         let (reply, answer) = oneshot::channel();
-        // Entered first: the answer may come before the call returns.
+        // Register the query first, because the result may arrive before `ask` returns.
         let far = Instant::now() + Duration::from_secs(60);
         self.waiting.borrow_mut().insert(ticket, (far, reply));
         let _entry = Entry { waiting: &self.waiting, ticket };
@@ -80,7 +80,7 @@ impl Drop for StatusBatcher {
     }
 }
 
-/// Leaves nothing behind when a request is given up.
+/// Removes a pending query when its request completes or is cancelled.
 struct Entry<'a> {
     waiting: &'a Waiting,
     ticket: u64,

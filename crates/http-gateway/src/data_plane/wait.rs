@@ -1,23 +1,23 @@
-//! `…/status?wait=SECONDS&for=online|offline`: what a long poll asks for.
+//! Parses the long-poll parameters of `…/status?wait=SECONDS&for=online|offline`.
 
 use crate::request::parameters::{BadParameter, Parameters};
 use std::time::Duration;
 
-/// Longest wait, in seconds: below what proxies allow a request that says nothing.
+/// Maximum long-poll duration in seconds, chosen to fit within the idle timeouts of proxies.
 const WAIT_S_MAX: u64 = 60;
 
 const KNOWN: &[&str] = &["wait", "for"];
-const WAIT: &str = "wait is a whole number of seconds from 0 to 60";
-const FOR: &str = "wait needs for=online or for=offline, and for needs wait";
+const WAIT: &str = "wait must be a whole number of seconds from 0 to 60";
+const FOR: &str = "a long poll needs both wait=SECONDS and for=online or for=offline";
 
-/// The state that is waited for, and how long.
+/// The client state that a long poll waits for, and its timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Wait {
     pub(crate) online: bool,
     pub(crate) within: Duration,
 }
 
-/// `None` for a question that is answered at once.
+/// Returns `None` if the request is not a long poll.
 pub(crate) fn wait(query: Option<&str>) -> Result<Option<Wait>, BadParameter> {
     if query.is_none() {
         return Ok(None);

@@ -1,7 +1,8 @@
-//! The data plane: its workers, and which call a request is. Each call has a file of its own.
+//! The data plane's worker threads, which dispatch each request to its endpoint's handler.
 //!
-//! A service of the HTTP layer itself, without a router: routers decode and normalise paths, and cost more than the
-//! rest of the answer. The order is fixed: method, body, authentication, the id, permission, quota, look-up.
+//! This is a plain actix service without a router, because routers decode and normalise paths and cost more than the
+//! rest of a status query. Requests are processed in a fixed order: method, body, authentication, client id,
+//! permission, quota, lookup.
 
 use crate::{
     body::Body,
@@ -42,20 +43,21 @@ use std::{
 };
 use tracing::Instrument as _;
 
-/// Batches whose body is read or that are answered at once; beyond it 503.
+/// Maximum number of batch queries in flight, including those whose body is still being read. Further ones get 503.
 const BATCHES_AT_ONCE_MAX: usize = 256;
-/// Lists that are answered at once; beyond it 503.
+/// Maximum number of list requests in flight. Further ones get 503.
 const LISTS_AT_ONCE_MAX: usize = 64;
-/// Keep-alives that are changed at once; beyond it 503.
+/// Maximum number of keep-alive changes in flight. Further ones get 503.
 const KEEP_ALIVES_AT_ONCE_MAX: usize = 1024;
-/// Bytes of all payloads that are read or handed on at once, or one of the largest; beyond it 503.
+/// Maximum total size of in-flight payloads, raised to the maximum payload size if that is larger. Further publishes
+/// get 503.
 const PAYLOAD_BYTES_AT_ONCE_MAX: usize = 64 << 20;
 
-/// Makes one [`DataPlaneService`] per worker.
+/// Creates one [`DataPlaneService`] per worker.
 #[derive(Clone)]
 pub(crate) struct WorkerFactory {
     parts: Arc<OnceLock<Dependencies>>,
-    /// Whom to believe who asks.
+    /// Proxies whose `X-Forwarded-For` header is trusted.
     pub(crate) proxies: Arc<[Network]>,
     client_id_bytes_max: usize,
     cluster: Arc<str>,
@@ -84,14 +86,14 @@ impl WorkerFactory {
     }
 }
 
-/// Bounds of what changes something.
+/// Limits for the publish and keep-alive endpoints.
 #[derive(Clone)]
 pub(crate) struct Changes {
     pub(crate) publish: PublishLimits,
     pub(crate) keep_alive_max_s: u16,
-    /// Bytes of payloads that are read or handed on.
+    /// One permit per byte of in-flight payload.
     pub(crate) payloads: Permits,
-    /// Changes of keep-alives under way.
+    /// One permit per in-flight keep-alive change.
     pub(crate) keep_alives: Permits,
 }
 
@@ -119,10 +121,10 @@ impl ServiceFactory<Request> for WorkerFactory {
     }
 }
 
-/// Answers the requests of one worker thread.
+/// Handles the requests of one worker thread.
 pub(crate) struct DataPlaneService(Rc<WorkerThread>);
 
-/// A thread of the gateway. It has a [`Worker`] once the node has started.
+/// The state of one gateway thread. Its [`Worker`] is created once the node has started.
 pub(crate) struct WorkerThread {
     pub(crate) factory: WorkerFactory,
     worker: OnceCell<Worker>,
@@ -130,17 +132,16 @@ pub(crate) struct WorkerThread {
     questions: QuestionMetrics,
 }
 
-/// What one worker thread answers from.
+/// The services and limits that one thread's request handlers use.
 pub(crate) struct Worker {
     pub(crate) parts: Dependencies,
     pub(crate) client_id_bytes_max: usize,
-    /// Name of the cluster.
     pub(crate) cluster: Arc<str>,
     pub(crate) batches: Permits,
     pub(crate) lists: Permits,
     pub(crate) waits: Permits,
     pub(crate) streams: Streams,
-    /// Longest time for which a stream says nothing.
+    /// Heartbeat interval of event streams.
     pub(crate) heartbeat: Duration,
     pub(crate) changes: Changes,
     pub(crate) questions: QuestionMetrics,
@@ -173,7 +174,7 @@ impl WorkerThread {
         }
     }
 
-    /// 503 while the node starts.
+    /// Returns this thread's worker, or a 503 error while the node is starting.
     pub(crate) fn worker(&self) -> Result<&Worker, Problem> {
         let parts = self.factory.parts.get().ok_or(StatusError::NotReady)?;
         Ok(self.worker.get_or_init(|| Worker::new(&self.factory, parts)))
@@ -192,7 +193,7 @@ impl WorkerThread {
             let answer = match self.worker() {
                 Ok(worker) => worker.answer(route, request, &mut waited).await,
                 Err(starting) => {
-                    // Read where it is small, so that the refusal arrives before the connection ends.
+                    // Drain a small body, so that the client can read the error before the connection closes.
                     let _unread = body::ignore(request).await;
                     Err(starting)
                 }
@@ -204,7 +205,7 @@ impl WorkerThread {
             whole(Problem::method_not_allowed(route.methods()).response())
         };
         if request.head().connection_type() == ConnectionType::Upgrade {
-            // The upgrade is not taken, and the HTTP layer does not keep a connection that asked for one.
+            // Upgrades are not supported, and actix cannot reuse a connection that requested one.
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
         match route {
@@ -217,7 +218,7 @@ impl WorkerThread {
 }
 
 impl Worker {
-    /// Of this thread, which runs an actix system.
+    /// Must be called on the worker's own thread, which runs an actix system.
     fn new(factory: &WorkerFactory, parts: &Dependencies) -> Worker {
         Worker {
             parts: parts.clone(),
@@ -253,7 +254,7 @@ impl Worker {
         }
     }
 
-    /// Who asks, and whether he may ask at all: the same for every question.
+    /// Authenticates the caller and checks the permission that every query needs.
     pub(crate) async fn admit(&self, request: &Request) -> Result<Arc<Account>, Problem> {
         let account = authentication::account(&self.parts, request).await?;
         let connecting_as = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
@@ -261,7 +262,7 @@ impl Worker {
         Ok(account)
     }
 
-    /// The same for a query that covers all clients.
+    /// Like `admit`, but also requires the permission to read data about all clients.
     pub(crate) async fn admit_to_all(&self, request: &Request) -> Result<(), Problem> {
         let account = self.admit(request).await?;
         let named = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
@@ -283,7 +284,7 @@ impl Worker {
         may_query(&self.parts, account, connecting_as, source_address(request))
     }
 
-    /// Publishing needs the right to connect as the client, whatever the role.
+    /// Checks that the user may connect with this client id. Publishing requires this for every role.
     pub(crate) fn may_connect_as(
         &self,
         account: &Account,
@@ -297,7 +298,7 @@ impl Worker {
     }
 }
 
-/// The span of the asker, as W3C Trace Context has it.
+/// Returns the caller's W3C Trace Context header.
 fn traceparent(request: &Request) -> Option<&str> {
     request.head().headers().get("traceparent").and_then(|value| value.to_str().ok())
 }

@@ -1,6 +1,7 @@
-//! Who may read what happens to clients. Events of everybody, and the list of everybody, take what a subscription to all
-//! events takes over MQTT, or a role that reads the management API; one client's own events take what it takes to connect
-//! as it. The reader of an open stream is looked at again, with every change of access and at every heartbeat.
+//! Authorizes access to presence data. Listing all clients or streaming all their events requires the permission to
+//! subscribe to `$events/#`, or role `viewer` or above. Streaming one client's events requires the permission to
+//! connect with its client id. An open stream is authorized again at each heartbeat and whenever the access rules
+//! change.
 
 use crate::{
     config::Dependencies,
@@ -17,16 +18,16 @@ use rollcall_contracts::{Account, Asked, ConnectPermission, Role, SourceAddress}
 use rollcall_types::ClientId;
 use std::time::{Duration, Instant};
 
-/// What a subscription to all events is to.
+/// The topic filter that matches all client events.
 const ALL_EVENTS: &str = "$events/#";
 
-/// Whether the account may read of everybody, as this client of MQTT might.
+/// Returns true if the user may read data about all clients. Policies are evaluated with `client_id`.
 pub(crate) fn may_read_all(parts: &Dependencies, account: &Account, client_id: &str, source: SourceAddress) -> bool {
     account.role >= Role::Viewer || parts.admission.may(account, &Asked::subscribe(client_id, ALL_EVENTS, source))
 }
 
-/// Whether the account may query presence. It needs the right to connect, or role `viewer` and no rule that denies it:
-/// that role reads the same data through the management API.
+/// Checks that the user may query presence. The user needs the permission to connect, or role `viewer` and no rule that
+/// denies connecting. Viewers can read the same data through the management API.
 pub(crate) fn may_query(
     parts: &Dependencies,
     account: &Account,
@@ -42,37 +43,34 @@ pub(crate) fn may_query(
     }
 }
 
-/// The reader of one stream.
+/// The credentials and scope of an event stream's reader, kept to authorize the reader again.
 pub(crate) struct StreamReader {
     parts: Dependencies,
     credentials: Credentials,
     reads: Reads,
-    /// How often it is looked at when nothing changes: credentials and block rules have times of their own.
+    /// Interval for authorizing again while the access rules are unchanged, because credentials and block rules can
+    /// expire.
     every: Duration,
     looked: Instant,
-    /// Of users, policies, block rules and tokens when it was looked at.
+    /// The version of users, policies, block rules and tokens at the last check.
     version: u64,
 }
 
 enum Reads {
-    /// By the management API.
+    /// The stream was opened through the management API.
     AsManager,
-    /// The events of this client alone.
     One(ClientId),
-    /// Those of everybody.
     All {
-        /// As which client it might connect, where one is known.
+        /// The client id for the connect permission check, if known.
         connecting_as: Option<String>,
-        /// As which it would subscribe.
+        /// The client id for the subscribe permission check.
         client_id: String,
     },
 }
 
 impl StreamReader {
-    /// Of a request on the data plane. Nothing is looked at yet.
-    ///
-    /// # Errors
-    /// When the query names no client by `client_id`.
+    /// Creates the reader for a data plane request, without authorizing it. Fails if the `client_id` parameter is
+    /// invalid.
     pub(crate) fn of_data_plane(
         parts: &Dependencies,
         request: &Request,
@@ -90,7 +88,7 @@ impl StreamReader {
         Ok(StreamReader::new(parts, request, reads, every))
     }
 
-    /// Of a request to the management API that was let in.
+    /// Creates the reader for a management API request that is already authorized.
     pub(crate) fn of_manager(parts: &Dependencies, request: &Request, every: Duration) -> Self {
         StreamReader::new(parts, request, Reads::AsManager, every)
     }
@@ -101,10 +99,7 @@ impl StreamReader {
         StreamReader { parts: parts.clone(), credentials, reads, every, looked: Instant::now(), version }
     }
 
-    /// Whether it may read now.
-    ///
-    /// # Errors
-    /// When it may not, or nobody can say.
+    /// Checks that the reader may read the stream. Fails if access is denied or authentication is unavailable.
     pub(crate) async fn look(&self) -> Result<(), Problem> {
         let StreamReader { parts, credentials, .. } = self;
         let source = credentials.source;
@@ -131,7 +126,8 @@ impl StreamReader {
         }
     }
 
-    /// Whether it still may, as far as that is known. Cheap while nothing changes.
+    /// Returns false if the reader has lost access. Skips the check while the rules are unchanged and the last check is
+    /// recent.
     pub(crate) async fn still_may(&mut self) -> bool {
         let (version, now) = (self.parts.admission.access_version(), Instant::now());
         if version == self.version && now.saturating_duration_since(self.looked) < self.every {

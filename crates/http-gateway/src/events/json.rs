@@ -1,20 +1,19 @@
-//! The kinds of events as a stream names them, and one entry of a feed as an event. What is in an event is said in
-//! `contracts`, for all who publish it.
+//! Converts feed entries to stream events and names the event kinds. `contracts` defines the event payload, which all
+//! publishers share.
 
 use rollcall_contracts::{ClientEvent, EventKind, PresenceFeeds};
 use rollcall_presence::FeedEntry;
 use rollcall_types::PartitionId;
 
-/// All kinds.
 pub(crate) const KINDS: [EventKind; 2] = [EventKind::Connected, EventKind::Disconnected];
 
-/// The kind's name: the last level of its topic.
+/// Returns the name of an event kind, which is the last level of its topic.
 pub(crate) fn name(kind: EventKind) -> &'static str {
     let topic = kind.topic();
     topic.rsplit_once('/').map_or(topic, |(_, name)| name)
 }
 
-/// The kind and JSON of this entry's event; `None` if it has none or is filtered out.
+/// Returns the event name and JSON for a feed entry, or `None` if the entry has no event or is filtered out.
 pub(crate) fn event(
     feeds: &dyn PresenceFeeds,
     partition: PartitionId,

@@ -1,4 +1,5 @@
-//! `GET /presence/events`: who asks, for which events, from where on; then a stream. On either listener.
+//! `GET /presence/events`: authorizes the caller, parses the filter and start position, and opens an event stream. Both
+//! the data plane and the management API use it.
 
 pub(crate) mod access;
 pub(crate) mod json;
@@ -38,11 +39,11 @@ use std::{
 };
 
 const KNOWN: &[&str] = &["client_id", "prefix", "kinds", "from"];
-const UNKNOWN: &str = "the parameters are client_id, prefix, kinds and from";
-const KINDS_ARE: &str = "kinds is a list, with commas, of client_connected and client_disconnected";
+const UNKNOWN: &str = "unknown query parameter; valid parameters are client_id, prefix, kinds and from";
+const KINDS_ARE: &str = "kinds must be a comma-separated list of client_connected and client_disconnected";
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// Asks a proxy that understands it (nginx) to pass each event on at once.
+/// Tells nginx and compatible proxies to forward each event without buffering.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 impl Worker {
@@ -54,7 +55,7 @@ impl Worker {
         self.event_stream(request, reader, true).await
     }
 
-    /// The stream for somebody who may have it; a reader of the data plane pays for it.
+    /// Opens a stream for an authorized reader. Data plane requests set `is_charged` and count against the quota.
     pub(crate) async fn event_stream(
         &self,
         request: &Request,
@@ -88,7 +89,7 @@ impl Worker {
         };
         let mut response = Response::with_body(StatusCode::OK, body);
         if request.version() < Version::HTTP_11 {
-            // It knows no chunks: the stream ends with the connection.
+            // HTTP/1.0 has no chunked encoding, so closing the connection ends the stream.
             response.head_mut().no_chunking(true);
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
@@ -100,10 +101,11 @@ impl Worker {
     }
 }
 
-/// The token of the request. That of the header is the later one: a browser repeats the query when it comes again.
+/// Returns the request's resume token. `Last-Event-ID` overrides `from`, because a reconnecting browser repeats its
+/// original URL.
 fn token<'a>(request: &'a Request, parameters: &'a Parameters<'_>) -> Result<Option<&'a str>, Problem> {
     match request.head().headers().get(LAST_EVENT_ID).map(HeaderValue::as_bytes) {
-        // As the standard has it: no id.
+        // The SSE standard treats an empty id as no id.
         None | Some(b"") => Ok(parameters.get("from")),
         Some(bytes) => str::from_utf8(bytes).map(Some).map_err(|_| Problem::BAD_TOKEN),
     }
@@ -126,8 +128,9 @@ fn filter(parameters: &Parameters<'_>, client_id_bytes_max: usize) -> Result<Eve
     })
 }
 
-/// Where the stream begins, once a quorum has confirmed that it can: behind all that was committed before, or where the
-/// token says, if all that came since is still kept.
+/// Returns the stream's start position in each partition, after a quorum has confirmed each partition's current
+/// position. Without a token, the stream starts after all committed entries. With a token, it starts at the token's
+/// positions, provided that all later entries are still retained.
 async fn beginning(feeds: &dyn PresenceFeeds, from: Option<Vec<FeedPosition>>) -> Result<Vec<FeedPosition>, Problem> {
     let now: Vec<FeedPosition> = feeds.confirm().await.into_iter().collect::<Result<_, StatusError>>()?;
     let Some(from) = from else { return Ok(now) };
@@ -135,7 +138,7 @@ async fn beginning(feeds: &dyn PresenceFeeds, from: Option<Vec<FeedPosition>>) -
         return Err(Problem::from(StatusError::NotReady));
     }
     if from.iter().zip(&now).any(|(from, now)| from > now) {
-        // No position beyond the end of the log was ever handed out.
+        // This cluster never issued a position beyond the end of its log.
         return Err(Problem::OTHER_HISTORY);
     }
     match feeds.next(&from, 1, Duration::ZERO).await {

@@ -1,9 +1,9 @@
-//! One stream of presence events: what it sends next, made only when the socket takes it, so that a slow reader holds up
-//! nothing but itself.
+//! Generates one presence event stream. The next chunk is built only when the socket can accept it, so a slow reader
+//! delays only itself.
 //!
-//! Silence must mean that nothing happened. So a quorum is asked again and again how far each partition has come, and once
-//! all of it was sent the reader gets its position; where the quorum does not answer, the reader is notified, and
-//! after a while the stream ends.
+//! An idle stream must mean that nothing happened. The stream therefore periodically reads each partition's
+//! quorum-confirmed position, and sends a `position` event once it has sent everything up to there. If a quorum does
+//! not respond, the stream sends `stalled` and ends after a timeout.
 
 use crate::events::{
     access::StreamReader,
@@ -25,23 +25,23 @@ use std::{
 };
 use tokio::{runtime::Handle, sync::watch};
 
-/// About how many entries are read at once: an event takes some 500 bytes, and the socket's buffer takes 32 KiB.
+/// Approximate number of feed entries per read. An event is about 500 bytes, and the write buffer holds 32 KiB.
 const ENTRIES_AT_ONCE: usize = 64;
-/// How long a stream goes on that is not known to be whole.
+/// How long a stream may stay stalled before the server ends it.
 pub(crate) const STALLED_FOR: Duration = Duration::from_secs(10);
-/// Pause before a quorum is asked again that did not answer.
+/// Delay before retrying after a quorum did not respond.
 const CONFIRM_AGAIN: Duration = Duration::from_secs(1);
 /// How often to check whether the reader has reached the quorum's position.
 const CATCHING_UP: Duration = Duration::from_millis(100);
 
 type Confirming = BoxFuture<'static, Vec<Result<FeedPosition, StatusError>>>;
 
-/// Which events a reader wants.
+/// Selects the events that a stream sends.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct EventFilter {
     pub(crate) prefix: String,
     pub(crate) client_id: Option<ClientId>,
-    /// Empty: all.
+    /// An empty list matches all kinds.
     pub(crate) kinds: Vec<EventKind>,
 }
 
@@ -55,25 +55,25 @@ impl EventFilter {
     }
 }
 
-/// What a stream is made of.
+/// The settings and resources of one event stream.
 pub(crate) struct Following {
     pub(crate) feeds: Arc<dyn PresenceFeeds>,
     pub(crate) tokens: Tokens,
     pub(crate) filter: EventFilter,
-    /// Where it begins, for each partition.
+    /// The start position in each partition.
     pub(crate) from: Vec<FeedPosition>,
-    /// Longest time without a word.
+    /// Interval between `position` events.
     pub(crate) heartbeat: Duration,
-    /// `true` once this node is to be left.
+    /// Becomes `true` when the reader must reconnect to another node.
     pub(crate) leaving: watch::Receiver<bool>,
     pub(crate) place: StreamPlace,
     pub(crate) reader: StreamReader,
 }
 
-/// A stream as the HTTP layer takes it.
+/// An event stream as an HTTP response body.
 pub(crate) struct EventStream {
     chunks: Pin<Box<dyn Stream<Item = Bytes>>>,
-    /// Whose timers the feeds use.
+    /// The runtime that provides the timers for feed reads.
     runtime: Handle,
 }
 
@@ -95,17 +95,16 @@ impl EventStream {
 
 struct Follower {
     following: Following,
-    /// Everything up to here was sent, or was not wanted.
+    /// For each partition, the position up to which all entries were sent or filtered out.
     cursors: Vec<FeedPosition>,
-    /// When each cursor last moved.
     moved: Vec<Instant>,
     text: EventText,
     confirming: Option<Confirming>,
-    /// When to ask a quorum again.
+    /// When to read the quorum-confirmed positions next.
     confirm_at: Instant,
-    /// How far it said that the partitions have come, until all of that was sent.
+    /// The quorum-confirmed positions and when they arrived. Cleared once the cursors reach them.
     confirmed: Option<(Instant, Vec<FeedPosition>)>,
-    /// Since when something is not known to be whole.
+    /// When the stream stalled, meaning that it can no longer be confirmed as complete.
     stalled: Option<Instant>,
     over: bool,
 }
@@ -155,7 +154,7 @@ impl Follower {
         self.over = true;
     }
 
-    /// The next piece of text; `None` when there is no more.
+    /// Returns the next chunk of the response, or `None` when the stream has ended.
     async fn chunk(&mut self) -> Option<Bytes> {
         loop {
             if !self.text.is_empty() {
@@ -188,7 +187,7 @@ impl Follower {
         }
     }
 
-    /// Waits for whatever comes first.
+    /// Waits for a shutdown, a quorum confirmation or feed entries, whichever comes first.
     async fn next(&mut self) -> Next {
         let now = Instant::now();
         if self.confirming.is_none() && self.confirmed.is_none() && now >= self.confirm_at {
@@ -202,7 +201,7 @@ impl Follower {
         };
         let Follower { following: Following { feeds, leaving, .. }, cursors, confirming, .. } = self;
         let left = async {
-            // Without its sender, nobody says any more when to leave.
+            // If the sender was dropped, no shutdown signal can arrive.
             if leaving.wait_for(|leaving| *leaving).await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -225,7 +224,7 @@ impl Follower {
         next
     }
 
-    /// A quorum answered, or did not.
+    /// Handles the result of reading each partition's quorum-confirmed position.
     fn heard(&mut self, answers: Vec<Result<FeedPosition, StatusError>>, now: Instant) {
         let unknown: Vec<u16> = (0..).zip(&answers).filter(|(_, answer)| answer.is_err()).map(|(p, _)| p).collect();
         let positions: Vec<FeedPosition> = answers.into_iter().flatten().collect();
@@ -256,7 +255,8 @@ impl Follower {
         }
     }
 
-    /// Whether the cursor moved: it never goes back, and what lies before it is not sent again.
+    /// Advances a partition's cursor and returns true if it moved. A cursor never moves back, so no entry is sent
+    /// twice.
     fn moved_to(&mut self, place: usize, position: FeedPosition, now: Instant) -> bool {
         match (self.cursors.get_mut(place), self.moved.get_mut(place)) {
             (Some(cursor), Some(moved)) if position > *cursor => {
@@ -268,7 +268,7 @@ impl Follower {
         }
     }
 
-    /// Sends the event of an entry that was wanted.
+    /// Sends the entry's event if it matches the filter. Returns true if an event was sent.
     fn send_entry(&mut self, partition: PartitionId, entry: &FeedEntry) -> bool {
         let Following { feeds, filter, .. } = &self.following;
         if !filter.wants_client(&entry.client_id) {
@@ -281,7 +281,8 @@ impl Follower {
         true
     }
 
-    /// Sends the position once the reader has reached the quorum's.
+    /// Sends a `position` event once all cursors have reached the quorum-confirmed positions. Reports a stall if a
+    /// lagging cursor stops moving.
     fn look_how_far(&mut self, now: Instant) {
         let Some((since, positions)) = &self.confirmed else { return };
         let is_behind = |place: &usize| self.cursors[*place] < positions[*place];
@@ -300,7 +301,8 @@ impl Follower {
         }
     }
 
-    /// Reports once that these partitions may have more, and ends the stream when it lasts.
+    /// Sends one `stalled` event for partitions that may have unsent events, and ends the stream if the stall lasts for
+    /// `STALLED_FOR`.
     fn stall(&mut self, partitions: &[u16], now: Instant) {
         match self.stalled {
             None => {

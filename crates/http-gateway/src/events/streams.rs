@@ -1,7 +1,7 @@
-//! The streams of events that are open on this node: how many there may be, and which of them nobody reads.
+//! Limits the number of open event streams on this node and evicts idle ones.
 //!
-//! The HTTP layer asks a stream for more only when the socket takes more, so a reader that has stopped reading costs one
-//! buffer and a place. Its place is given to another who asks for one.
+//! Actix polls a stream only when the socket can accept more data, so a reader that has stopped reading costs only one
+//! buffer and one slot. When all slots are in use, a new stream takes over the slot of such a reader.
 
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 use parking_lot::Mutex;
@@ -17,13 +17,13 @@ const STREAMS: &str = "rollcall_event_streams";
 const STREAMS_ENDED_TOTAL: &str = "rollcall_event_streams_ended_total";
 /// Events sent on streams.
 const EVENTS_TOTAL: &str = "rollcall_event_stream_events_total";
-/// The limit's name, as in `[limits]`.
+/// The limit's key in `[limits]`.
 const LIMIT: &str = "event_streams";
 
-/// A stream that was not asked for anything for so long, heartbeats included, may lose its place.
+/// A stream that has not been polled for this long, even for a heartbeat, may lose its slot.
 const UNREAD_FOR: Duration = Duration::from_secs(60);
 
-/// All streams of this node.
+/// The pool of slots for this node's event streams.
 #[derive(Clone)]
 pub(crate) struct Streams(Arc<Shared>);
 
@@ -38,11 +38,11 @@ struct Shared {
 #[derive(Default)]
 struct Places {
     next: u64,
-    /// When each was last asked for more.
+    /// The time at which each slot's stream was last polled.
     taken: BTreeMap<u64, Instant>,
 }
 
-/// The place of one stream; free again when dropped.
+/// One stream's slot in the pool, released on drop.
 pub(crate) struct StreamPlace {
     streams: Streams,
     number: u64,
@@ -50,7 +50,7 @@ pub(crate) struct StreamPlace {
 }
 
 impl Streams {
-    /// At most so many; 0 = no bound.
+    /// Creates a pool with `most` slots; 0 means unlimited.
     pub(crate) fn new(most: usize) -> Streams {
         describe_gauge!(STREAMS, "streams of presence events that are open now");
         describe_counter!(STREAMS_ENDED_TOTAL, "streams of presence events that have ended, by reason");
@@ -64,7 +64,7 @@ impl Streams {
         }))
     }
 
-    /// A place, if there is one: a free one, or that of a stream that nobody reads.
+    /// Returns a free slot, or evicts an idle stream and returns its slot. Returns `None` if all streams are active.
     pub(crate) fn take(&self, now: Instant) -> Option<StreamPlace> {
         let mut places = self.0.places.lock();
         if places.taken.len() >= self.0.most {
@@ -85,7 +85,7 @@ impl Streams {
 }
 
 impl StreamPlace {
-    /// The reader takes more. `false` when the place was given to another meanwhile.
+    /// Records that the stream was polled. Returns `false` if the stream has been evicted.
     pub(crate) fn is_read(&self, now: Instant) -> bool {
         let mut places = self.streams.0.places.lock();
         let place = places.taken.get_mut(&self.number);
@@ -96,7 +96,7 @@ impl StreamPlace {
         self.streams.0.events.increment(events);
     }
 
-    /// Why the stream ends, if it is not that its reader has gone.
+    /// Sets the reason that the metrics report when the stream ends. The default is `reader_gone`.
     pub(crate) fn ends(&mut self, reason: &'static str) {
         self.reason = reason;
     }

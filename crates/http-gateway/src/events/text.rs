@@ -1,21 +1,20 @@
-//! The text of a stream of events (WHATWG HTML, "Server-sent events"): which events there are, and what each says.
+//! Encodes the events of a stream as server-sent events (WHATWG HTML, "Server-sent events").
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 
-/// A reader that lost its stream is to come again after so many milliseconds.
+/// The reconnection delay that clients are told to use.
 const RETRY_MS: u32 = 1000;
 
-/// How far the reader is; nothing else happened.
+/// The heartbeat event: reports the stream's position and confirms that nothing else happened.
 const POSITION: &str = "position";
-/// A quorum does not confirm that this is all there is.
+/// The event sent when no quorum confirms that the stream is complete.
 const STALLED: &str = "stalled";
-/// Events were missed that are no longer kept.
+/// The event sent when the reader has missed events that are no longer retained.
 const GAP: &str = "gap";
-/// The server ends the stream.
+/// The event sent when the server ends the stream.
 const END: &str = "end";
 
-/// Why the server ends a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum End {
     ShuttingDown,
@@ -36,10 +35,14 @@ impl End {
 
     fn detail(self) -> &'static str {
         match self {
-            End::ShuttingDown => "this node stops; go on at another one from this id",
-            End::NoQuorum => "this node cannot follow every partition; go on at another one from this id",
-            End::TooSlow => "nothing was read for long, and others wait; come again from this id",
-            End::NotAuthorized => "the account may no longer follow this, or its credentials count no more",
+            End::ShuttingDown => "this node is shutting down; resume from this id on another node",
+            End::NoQuorum => "this node cannot read all partitions; resume from this id on another node",
+            End::TooSlow => {
+                "the stream was not read for too long and another reader needed its slot; resume from this id"
+            }
+            End::NotAuthorized => {
+                "the user is no longer authorized to read this stream, or the credentials are no longer valid"
+            }
         }
     }
 }
@@ -67,7 +70,7 @@ struct Ended {
     detail: &'static str,
 }
 
-/// Text that grows event by event.
+/// A buffer of encoded server-sent events.
 #[derive(Default)]
 pub(crate) struct EventText(BytesMut);
 
@@ -80,12 +83,12 @@ impl EventText {
         self.0.split().freeze()
     }
 
-    /// What a stream begins with.
+    /// Writes the `retry` field, which starts every stream.
     pub(crate) fn retry(&mut self) {
         self.0.put_slice(format!("retry: {RETRY_MS}\n").as_bytes());
     }
 
-    /// `data` has no line break: JSON escapes them.
+    /// Writes one event. `data` must not contain line breaks, which holds for compact JSON.
     pub(crate) fn event(&mut self, id: Option<&str>, kind: &str, data: &str) {
         for (name, value) in [("id", id), ("event", Some(kind)), ("data", Some(data))] {
             let Some(value) = value else { continue };
@@ -98,11 +101,11 @@ impl EventText {
     }
 
     fn json(&mut self, id: Option<&str>, kind: &str, data: &impl Serialize) {
-        // Numbers and fixed texts: encoding cannot fail.
+        // Serializing numbers and static strings cannot fail.
         self.event(id, kind, &serde_json::to_string(data).unwrap_or_default());
     }
 
-    /// `through`: for each partition the log index up to which everything was sent.
+    /// Writes a `position` event. `through` holds, for each partition, the log index up to which all events were sent.
     pub(crate) fn position(&mut self, id: &str, through: &[u64]) {
         self.json(Some(id), POSITION, &Through { through });
     }
@@ -111,10 +114,10 @@ impl EventText {
         self.json(None, STALLED, &Stalled { partitions });
     }
 
-    /// The empty id makes a reader that comes again by itself begin afresh.
+    /// Writes a `gap` event. Its empty id makes a client that reconnects automatically start without a resume token.
     pub(crate) fn gap(&mut self, partition: u16) {
-        let detail =
-            "events after the last id are no longer kept; read the state afresh and follow from a new position";
+        let detail = "events after the last id are no longer retained; query the current state again and start a new \
+             stream";
         self.json(Some(""), GAP, &Gap { code: "position_gone", partition, detail });
     }
 
@@ -141,10 +144,10 @@ mod tests {
             "id: AQ\nevent: position\ndata: {\"through\":[7,9]}\n\n",
             "id: AR\nevent: client_connected\ndata: {}\n\n",
             "event: stalled\ndata: {\"partitions\":[1]}\n\n",
-            "id: AR\nevent: end\ndata: {\"reason\":\"no_quorum\",\"detail\":\"this node cannot follow every partition; go ",
-            "on at another one from this id\"}\n\n",
+            "id: AR\nevent: end\ndata: {\"reason\":\"no_quorum\",\"detail\":\"this node cannot read all partitions; ",
+            "resume from this id on another node\"}\n\n",
             "id: \nevent: gap\ndata: {\"code\":\"position_gone\",\"partition\":3,\"detail\":\"events after the last id are ",
-            "no longer kept; read the state afresh and follow from a new position\"}\n\n",
+            "no longer retained; query the current state again and start a new stream\"}\n\n",
         );
         assert_eq!(text.take(), expected);
         assert!(text.is_empty());

@@ -1,29 +1,29 @@
-//! Where a stream of presence events goes on, as clients hold it: one position for each partition, in a text that means
-//! nothing to them and is refused when it was not made in this history.
+//! Resume tokens for presence event streams. A token is an opaque string with one position per partition, and is valid
+//! only for the event history that issued it.
 //!
-//! A token gives nobody a right: who holds one is authorized anew. The checksum is there so that one which was cut short
-//! is distinguished from one of another history, which nothing brings back.
+//! A token grants no access: each request is authorized separately. Its checksum distinguishes a truncated token from a
+//! token of another history, which can never be resumed.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use rollcall_contracts::FeedsKnown;
 use rollcall_types::{FeedPosition, LogIndex};
 use sha2::{Digest, Sha256};
 
-/// The form written by this program.
+/// The version of the token format.
 const VERSION: u8 = 1;
 const HISTORY_BYTES: usize = 8;
 const CHECK_BYTES: usize = 4;
 
-/// Why a text is no token of this history.
+/// The reason why a resume token was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BadToken {
-    /// No token at all, or a damaged one.
+    /// The string is not a token, or is corrupt.
     Malformed,
-    /// Positions of another history.
+    /// The token belongs to another event history, for example that of another cluster.
     OtherHistory,
 }
 
-/// Writes and reads the tokens of one history.
+/// Encodes and decodes the resume tokens of one event history.
 #[derive(Clone, Debug)]
 pub(crate) struct Tokens {
     history: [u8; HISTORY_BYTES],
@@ -39,14 +39,15 @@ impl Tokens {
         Tokens { history: std::array::from_fn(|place| digest[place]), partitions: usize::from(known.partitions) }
     }
 
-    /// One position for each partition, in their order.
+    /// Encodes one position per partition, in partition order.
     pub(crate) fn written(&self, positions: &[FeedPosition]) -> String {
         let mut bytes = Vec::with_capacity(1 + HISTORY_BYTES + 8 * positions.len() + CHECK_BYTES);
         bytes.push(VERSION);
         bytes.extend_from_slice(&self.history);
         for position in positions {
             push_number(&mut bytes, position.index.0);
-            // Behind a whole log entry, which is the usual place, is the shortest.
+            // The usual ordinal is `u32::MAX` (the end of a log entry). Adding 1 wraps it to 0, which has the shortest
+            // encoding.
             push_number(&mut bytes, u64::from(position.ordinal.wrapping_add(1)));
         }
         let check = check(&bytes);
@@ -83,7 +84,7 @@ fn check(bytes: &[u8]) -> [u8; CHECK_BYTES] {
     std::array::from_fn(|place| digest[place])
 }
 
-/// Seven bits in a byte, the lowest first; the highest bit says that more follow.
+/// Appends a LEB128 varint: seven bits per byte, lowest first, with the high bit set if more bytes follow.
 fn push_number(bytes: &mut Vec<u8>, mut number: u64) {
     loop {
         let [low, ..] = (number & 0x7f).to_le_bytes();

@@ -1,4 +1,4 @@
-//! Who makes a call, and how a change is asked for in that name.
+//! Authenticates the caller of a management endpoint and submits changes on the caller's behalf.
 
 use super::{Call, path::Resource};
 use crate::{
@@ -12,7 +12,7 @@ use rollcall_cluster::{ClusterOutcome, ClusterRefusal, Condition, Deed, ManagedC
 use rollcall_contracts::{Account, AccountOrigin, AskedChange, Role, SourceAddress};
 use std::{pin::pin, sync::Arc};
 
-/// Who makes a call.
+/// The authenticated caller of a management endpoint.
 pub(super) struct Asker {
     account: Arc<Account>,
     source: SourceAddress,
@@ -20,7 +20,8 @@ pub(super) struct Asker {
 }
 
 impl Asker {
-    /// Authenticates and looks at the role. A stored user may change its own password, whatever its role.
+    /// Authenticates the caller and checks its role and the block rules. A stored user of any role may change its own
+    /// password.
     pub(super) async fn of(
         parts: &Dependencies,
         request: &Request,
@@ -58,13 +59,14 @@ impl Asker {
 }
 
 impl Call<'_> {
-    /// Records what is about to be done elsewhere: what cannot be recorded is not done.
+    /// Writes an audit record for an action that is not itself a cluster state change. Call it before the action, and
+    /// skip the action if it fails.
     pub(super) async fn note(&self, deed: Deed, object: &str, detail: &str) -> Result<(), Problem> {
         let (object, detail) = (object.to_owned(), detail.to_owned());
         self.change(Condition::Always, ManagedChange::Note { deed, object, detail }).await
     }
 
-    /// Has the change made.
+    /// Submits a change to the cluster group and waits for the outcome.
     pub(super) async fn change(&self, only_if: Condition, change: ManagedChange) -> Result<(), Problem> {
         let asked =
             AskedChange { by: self.asker.name().to_owned(), source: self.asker.source().to_owned(), only_if, change };

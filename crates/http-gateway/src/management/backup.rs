@@ -1,4 +1,5 @@
-//! A backup of the cluster as a file, and a file that a new cluster takes over. Neither is ever held whole.
+//! Endpoints to download a backup and to restore one into a new cluster. Both stream the file and never hold it in
+//! memory.
 
 use super::{Call, asker::Asker};
 use crate::{
@@ -25,36 +26,36 @@ use tokio::sync::mpsc;
 use utoipa::ToSchema;
 
 const CONTENT_TYPE: &str = "application/octet-stream";
-/// What a browser saves it as.
+/// Sets the file name that a browser uses for the download.
 const SAVED_AS: HeaderValue = HeaderValue::from_static("attachment; filename=\"rollcall.backup\"");
-/// Pieces made and not taken by the socket, or arrived and not taken over.
+/// Maximum number of file chunks buffered between the socket and the backup or restore task.
 const PIECES_WAITING_MAX: usize = 4;
-/// Longest wait for the next piece of a file that is sent here.
+/// Timeout for the next chunk of an upload.
 const PIECE_WITHIN: Duration = Duration::from_secs(30);
-/// Longest time for which the rest of a file that is refused is read and forgotten, so that its sender hears why.
+/// How long to keep discarding a rejected upload, so that the client can read the error response.
 const FORGET_WITHIN: Duration = Duration::from_secs(30);
 
-/// The file. Its form is told in `docs/operating/back-up.md`.
+/// A backup file. `docs/operating/back-up.md` describes its format.
 #[derive(ToSchema)]
 #[schema(value_type = String, format = Binary)]
-#[allow(dead_code, reason = "its schema is all that is wanted of it")]
+#[allow(dead_code, reason = "this type exists only for its OpenAPI schema")]
 struct Backup(Vec<u8>);
 
 #[derive(Serialize, ToSchema)]
 struct Restored {
-    /// The backup's number.
+    /// The backup's id.
     backup: String,
-    /// Name of the cluster it is of.
+    /// Name of the cluster in which the backup was created.
     cluster: String,
-    /// Users, policies, rules, tokens, keys, certificates and records of changes.
+    /// Number of restored users, policies, block rules, tokens, keys, certificates and audit records.
     accounts: u64,
-    /// Clients that are known now, all offline.
+    /// Number of restored clients. All of them are offline.
     clients: u64,
-    /// Retained messages.
+    /// Number of restored retained messages.
     messages: u64,
-    /// Persistent sessions that had not expired.
+    /// Number of restored persistent sessions, excluding expired ones.
     sessions: u64,
-    /// Queued messages that had not expired, once for each session.
+    /// Number of restored queued messages, counted once per session and excluding expired ones.
     queued_messages: u64,
 }
 
@@ -82,13 +83,13 @@ fn file(status: StatusCode) -> Response<Bytes> {
     response
 }
 
-/// A consistent backup of the whole cluster, secrets included: what of passwords, tokens and keys is stored.
+/// Downloads a consistent backup of the whole cluster. It includes the stored password hashes, token hashes and keys.
 #[utoipa::path(
     get,
     path = "/api/v1/backup",
     responses((
         status = 200,
-        description = "the file; where it cannot be ended the connection breaks off",
+        description = "the backup file; if the backup fails partway, the connection is aborted",
         body = Backup,
         content_type = "application/octet-stream",
     )),
@@ -98,7 +99,7 @@ pub(super) async fn take(call: &Call<'_>) -> Result<Response<Body>, Problem> {
     let future = pin!(call.parts.backups.take());
     let mut pieces = InRuntime { runtime: &call.parts.runtime, future }.await?;
     let (sender, receiver) = mpsc::channel(PIECES_WAITING_MAX);
-    // Ends with the file, or with the response.
+    // The task exits when the file is complete or the response is dropped.
     let _task = call.parts.runtime.spawn(async move {
         while let Some(piece) = pieces.next().await
             && sender.send(piece).await.is_ok()
@@ -107,13 +108,13 @@ pub(super) async fn take(call: &Call<'_>) -> Result<Response<Body>, Problem> {
     Ok(file(StatusCode::OK).map_body(|_, _| Body::File(receiver)))
 }
 
-/// Takes a backup over. The cluster must be new: without clients, retained messages or accounts of its own. Nobody serves
-/// until it is done; where it breaks off, the same file goes on where it was.
+/// Restores a backup into a new cluster, which must have no clients, retained messages or users of its own. No node
+/// serves clients until the restore completes. To resume an interrupted restore, send the same file again.
 #[utoipa::path(
     post,
     path = "/api/v1/backup",
     request_body(content = Backup, content_type = "application/octet-stream"),
-    responses((status = 200, description = "done: the accounts are those of the backup from now on", body = Restored)),
+    responses((status = 200, description = "restored; the users from the backup apply from now on", body = Restored)),
 )]
 pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let mut payload = request.take_payload();
@@ -137,7 +138,7 @@ pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Re
     Ok(json(StatusCode::OK, &Restored { backup, cluster, accounts, clients, messages, sessions, queued_messages }))
 }
 
-/// Hands on what arrives, until it ends, breaks off, or nobody wants more of it.
+/// Forwards the request body to the restore task until the body ends or fails, or the task stops reading.
 async fn send_on(payload: &mut Payload, pieces: mpsc::Sender<Result<Bytes, PiecesCut>>) {
     loop {
         match timeout(PIECE_WITHIN, payload.next()).await {
@@ -155,7 +156,8 @@ async fn send_on(payload: &mut Payload, pieces: mpsc::Sender<Result<Bytes, Piece
     }
 }
 
-/// A file on its way here. It ends without a word when its sender is gone; a whole one says so itself.
+/// An uploaded backup file. The stream ends without an error if its sender is dropped; the file format itself marks a
+/// complete file.
 struct Arriving(mpsc::Receiver<Result<Bytes, PiecesCut>>);
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! One client: what is known of it, and the end of its connection.
+//! Endpoints to list, inspect and disconnect clients, and to stream their presence events.
 
 use super::{
     Call, condition,
@@ -24,62 +24,64 @@ use std::pin::pin;
 
 const KICK_PARAMETERS: &[&str] = &["delete_session"];
 
-/// The client that a path names.
+/// Validates a client id from the request path.
 pub(super) fn named(call: &Call<'_>, text: &str) -> Result<ClientId, Problem> {
     Ok(checked(text, call.worker.client_id_bytes_max)?)
 }
 
-/// Clients in the order of their ids.
+/// Lists the clients, sorted by client id.
 #[utoipa::path(
     get,
     path = "/api/v1/clients",
-    params(("prefix" = Option<String>, Query, description = "the id begins with this"), ("node" = Option<String>, Query, description = "online on the node of this name"), ("username" = Option<String>, Query, description = "the account of the last connection"), ("online" = Option<bool>, Query, description = "online, or offline"), ("since" = Option<u64>, Query, description = "in its present state since then, milliseconds, or later"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000), ("cursor" = Option<String>, Query, description = "of the page before")),
-    responses((status = 200, description = "done", body = ClientPage)),
+    params(("prefix" = Option<String>, Query, description = "only clients whose id starts with this prefix"), ("node" = Option<String>, Query, description = "only clients that are online on the node with this name"), ("username" = Option<String>, Query, description = "only clients whose last connection used this user name"), ("online" = Option<bool>, Query, description = "true for online clients only, false for offline clients only"), ("since" = Option<u64>, Query, description = "only clients that went online or offline at or after this Unix time in milliseconds"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000), ("cursor" = Option<String>, Query, description = "the `cursor` value from the previous page")),
+    responses((status = 200, description = "success", body = ClientPage)),
 )]
 pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     call.worker.clients_for_manager(call.query.as_deref()).await
 }
 
-/// Follows who comes and goes: a stream of events.
+/// Streams client connect and disconnect events.
 #[utoipa::path(
     get,
     path = "/api/v1/presence/events",
-    params(("client_id" = Option<String>, Query, description = "only this client"), ("prefix" = Option<String>, Query, description = "only clients whose id begins with this"), ("kinds" = Option<String>, Query, description = "client_connected, client_disconnected, or both with a comma"), ("from" = Option<String>, Query, description = "the id of an event to go on behind")),
-    responses((status = 200, description = "events, as Server-Sent Events", body = String, content_type = "text/event-stream")),
+    params(("client_id" = Option<String>, Query, description = "only events of this client"), ("prefix" = Option<String>, Query, description = "only events of clients whose id starts with this prefix"), ("kinds" = Option<String>, Query, description = "a comma-separated list of client_connected and client_disconnected"), ("from" = Option<String>, Query, description = "resume after the event with this id")),
+    responses((status = 200, description = "a stream of server-sent events", body = String, content_type = "text/event-stream")),
 )]
 pub(super) async fn events(worker: &Worker, request: &Request) -> Result<Response<Body>, Problem> {
     let reader = StreamReader::of_manager(&worker.parts, request, worker.heartbeat);
     worker.event_stream(request, reader, false).await
 }
 
-/// All that is known of one client.
+/// Returns the presence details of one client.
 #[utoipa::path(
     get,
     path = "/api/v1/clients/{client_id}",
-    params(("client_id" = String, Path, description = "the client id, one URL-encoded segment", min_length = 1)),
-    responses((status = 200, description = "done", body = ClientPresence)),
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1)),
+    responses((status = 200, description = "success", body = ClientPresence)),
 )]
 pub(super) async fn get(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
     call.worker.presence_for_manager(named(call, text)?).await
 }
 
-/// Ends the connection of a client, and its session where that is asked for.
+/// Disconnects a client, and optionally deletes its session.
 #[utoipa::path(
     delete,
     path = "/api/v1/clients/{client_id}",
-    params(("client_id" = String, Path, description = "the client id, one URL-encoded segment", min_length = 1), ("delete_session" = Option<bool>, Query, description = "also its session")),
-    responses((status = 204, description = "done")),
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1), ("delete_session" = Option<bool>, Query, description = "also delete the client's session")),
+    responses((status = 204, description = "success")),
 )]
 pub(super) async fn kick(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = named(call, text)?;
     let parameters = Parameters::of(call.query.as_deref(), KICK_PARAMETERS, true).map_err(|error| match error {
-        BadParameter::Unknown => BadParameter::Value("the parameter is delete_session"),
+        BadParameter::Unknown => {
+            BadParameter::Value("unknown query parameter; the only valid parameter is delete_session")
+        }
         other => other,
     })?;
     let and_session = match parameters.get("delete_session") {
         None | Some("false") => false,
         Some("true") => true,
-        Some(_) => return Err(BadParameter::Value("delete_session is true or false").into()),
+        Some(_) => return Err(BadParameter::Value("delete_session must be true or false").into()),
     };
     let deed = if and_session { Deed::DeleteSession } else { Deed::KickClient };
     call.note(deed, client_id.as_str(), "").await?;

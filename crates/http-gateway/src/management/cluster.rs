@@ -1,4 +1,4 @@
-//! The cluster as a whole, as the node that is asked knows it.
+//! The cluster overview endpoint, served from this node's local state.
 
 use super::{Call, members::Node};
 use crate::{error_response::Problem, response::json};
@@ -11,25 +11,25 @@ use utoipa::ToSchema;
 struct Cluster {
     name: String,
     id: String,
-    /// Of the program that answers.
+    /// The Rollcall version of the responding node.
     version: &'static str,
-    /// Who answers.
+    /// The name of the responding node.
     node: String,
-    /// Name of the node that leads the cluster group; null while nobody is known to.
+    /// The name of the cluster group's leader; null if no leader is known.
     leader: Option<String>,
     partitions: u16,
     replicas: u8,
     lease_ms: u32,
-    /// When it was founded, in milliseconds of cluster time.
+    /// When the cluster was bootstrapped, as Unix time in milliseconds.
     formed_at: u64,
     members: Vec<Node>,
 }
 
-/// The cluster as a whole.
+/// Returns the cluster's identity, settings, leader and members.
 #[utoipa::path(
     get,
     path = "/api/v1/cluster",
-    responses((status = 200, description = "done", body = Cluster)),
+    responses((status = 200, description = "success", body = Cluster)),
 )]
 pub(super) fn get(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let (facts, lease_ms) = call.look(|state| (state.facts().cloned(), state.granted_lease_ms()))?;

@@ -1,4 +1,4 @@
-//! Conditions of requests (RFC 9110, 13): tags of objects, and which a change was made for.
+//! Conditional requests (RFC 9110, 13): ETags, `If-Match` and `If-None-Match`.
 
 use crate::{error_response::Problem, response::json};
 use actix_http::{
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rollcall_cluster::{CONDITION_TAGS_MAX, Condition};
 use serde::Serialize;
 
-/// The condition of a change.
+/// Parses the precondition of a write from `If-Match` and `If-None-Match`.
 pub(super) fn of(request: &Request) -> Result<Condition, Problem> {
     match (value(request, &IF_MATCH)?, value(request, &IF_NONE_MATCH)?) {
         (None, None) => Ok(Condition::Always),
@@ -21,14 +21,15 @@ pub(super) fn of(request: &Request) -> Result<Condition, Problem> {
             if tags.len() > CONDITION_TAGS_MAX || !tags.iter().all(quoted) {
                 return Err(Problem::BAD_PRECONDITION);
             }
-            // A tag of another form, a weak one among them, is the tag of nothing (RFC 9110, 13.1.1).
+            // Weak ETags and ETags in a foreign format never match (RFC 9110, 13.1.1).
             Ok(Condition::Tagged(tags.into_iter().filter_map(number).collect()))
         }
         _ => Err(Problem::BAD_PRECONDITION),
     }
 }
 
-/// Refuses any condition of a change to what has no tag: passed over, it would let a change through that it was to stop.
+/// Rejects preconditions on a resource without an ETag. Ignoring them would apply a write that the caller meant to
+/// prevent.
 pub(super) fn none(request: &Request) -> Result<(), Problem> {
     let headers = request.head().headers();
     match headers.contains_key(IF_MATCH) || headers.contains_key(IF_NONE_MATCH) {
@@ -52,7 +53,7 @@ fn number(tag: &str) -> Option<u64> {
     is_one.then(|| u64::from_str_radix(digits, 16).ok()).flatten()
 }
 
-/// The object with its tag, or 304 where the asker has it already.
+/// Returns the object with its ETag, or 304 if `If-None-Match` matches.
 pub(super) fn tagged(request: &Request, status: StatusCode, tag: u64, object: &impl Serialize) -> Response<Bytes> {
     let has_it = value(request, &IF_NONE_MATCH).ok().flatten().is_some_and(|tags| {
         status == StatusCode::OK && tags.split(',').any(|one| number(one.trim().trim_start_matches("W/")) == Some(tag))
@@ -67,7 +68,6 @@ pub(super) fn tagged(request: &Request, status: StatusCode, tag: u64, object: &i
     response
 }
 
-/// 204.
 pub(super) fn no_content() -> Response<Bytes> {
     Response::with_body(StatusCode::NO_CONTENT, Bytes::new())
 }

@@ -1,4 +1,4 @@
-//! Nodes and partitions, and telling a member to leave.
+//! Endpoints to list nodes and partitions, and to drain or remove a node.
 
 use super::Call;
 use crate::{error_response::Problem, in_runtime::InRuntime, response::json};
@@ -39,7 +39,8 @@ struct Partition {
     replicas: Vec<u64>,
     leader: Option<u64>,
     moving: bool,
-    /// Beside `replicas`; null where another node leads.
+    /// The number of log entries by which each of `replicas` lags. The values are null unless the responding node leads
+    /// the partition.
     lags: Vec<Option<u64>>,
 }
 
@@ -53,33 +54,33 @@ struct Leaving {
     leaving: bool,
 }
 
-/// All members.
+/// Lists the nodes of the cluster.
 #[utoipa::path(
     get,
     path = "/api/v1/nodes",
-    responses((status = 200, description = "done", body = Nodes)),
+    responses((status = 200, description = "success", body = Nodes)),
 )]
 pub(super) fn nodes(call: &Call<'_>) -> Response<Bytes> {
     json(StatusCode::OK, &Nodes { nodes: call.parts.membership.members().into_iter().map(Node::of).collect() })
 }
 
-/// All partitions.
+/// Lists the partitions with their replicas and leaders.
 #[utoipa::path(
     get,
     path = "/api/v1/partitions",
-    responses((status = 200, description = "done", body = Partitions)),
+    responses((status = 200, description = "success", body = Partitions)),
 )]
 pub(super) fn partitions(call: &Call<'_>) -> Response<Bytes> {
     let partitions = call.parts.membership.partitions().into_iter().map(partition).collect();
     json(StatusCode::OK, &Partitions { partitions })
 }
 
-/// Tells a member to leave.
+/// Removes a node from the cluster.
 #[utoipa::path(
     delete,
     path = "/api/v1/nodes/{name}",
     params(("name" = String, Path, description = "the name of the node", min_length = 1)),
-    responses((status = 202, description = "decided", body = Leaving)),
+    responses((status = 202, description = "accepted", body = Leaving)),
 )]
 pub(super) async fn leave(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     let future = pin!(call.parts.membership.leave(name, call.asker.name(), call.asker.source()));
@@ -87,23 +88,23 @@ pub(super) async fn leave(call: &Call<'_>, name: &str) -> Result<Response<Bytes>
     Ok(json(StatusCode::ACCEPTED, &Leaving { leaving: true }))
 }
 
-/// Tells a member to serve no clients and to lead nothing.
+/// Drains a node: it stops serving clients and transfers its leaderships.
 #[utoipa::path(
     post,
     path = "/api/v1/nodes/{name}/drain",
     params(("name" = String, Path, description = "the name of the node", min_length = 1)),
-    responses((status = 202, description = "decided", body = Draining)),
+    responses((status = 202, description = "accepted", body = Draining)),
 )]
 pub(super) async fn drain(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     set_draining(call, name, true).await
 }
 
-/// Lets a drained member serve again.
+/// Cancels a drain, so that the node serves clients again.
 #[utoipa::path(
     delete,
     path = "/api/v1/nodes/{name}/drain",
     params(("name" = String, Path, description = "the name of the node", min_length = 1)),
-    responses((status = 202, description = "decided", body = Draining)),
+    responses((status = 202, description = "accepted", body = Draining)),
 )]
 pub(super) async fn undrain(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     set_draining(call, name, false).await

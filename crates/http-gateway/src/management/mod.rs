@@ -1,7 +1,8 @@
-//! The management API on the admin listener: which call a request is, who may make it, and its answer.
+//! The management API on the admin listener: routes each request, authorizes the caller and calls the resource's
+//! handler.
 //!
-//! Reading takes role viewer. Nodes, clients and block rules are changed by operators, users, policies and tokens by admins; a
-//! user's own password by the user. What a call does is in the module of its resource.
+//! Reads require role `viewer`. Changing nodes, clients and block rules requires `operator`. Changing users, policies,
+//! tokens and certificates requires `admin`, as do backups. Users may change their own password.
 
 pub(crate) mod access;
 mod asker;
@@ -32,18 +33,18 @@ use bytes::Bytes;
 use path::{Resource, Route};
 use serde::de::DeserializeOwned;
 
-/// Where all of it is.
+/// The path prefix of all management endpoints.
 pub(crate) const PREFIX: &str = "/api/v1/";
 
-/// Longest body of a change.
+/// Maximum size of a JSON request body.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// Answers one request below [`PREFIX`].
+/// Handles one request under [`PREFIX`].
 pub(crate) async fn respond(thread: &WorkerThread, request: &mut Request) -> Response<Body> {
     match answer(thread, request).await {
         Ok(response) => response,
         Err(problem) => {
-            // Read and forgotten where it is small, so that the refusal is read before the connection ends.
+            // Drain a small body, so that the client can read the error before the connection closes.
             let _unread = body::ignore(request).await;
             whole(problem.response())
         }
@@ -114,7 +115,7 @@ impl Call<'_> {
                 _ => messaging::retained::get(call, &topic).await,
             },
             Resource::Messages => messaging::messages::publish(call, request).await,
-            // Streams, which have no whole answer.
+            // These resources stream their responses and are handled before this point.
             Resource::PresenceEvents | Resource::Backup => Err(Problem::NO_SUCH_RESOURCE),
             Resource::Nodes => Ok(members::nodes(call)),
             Resource::Partitions => Ok(members::partitions(call)),
@@ -182,7 +183,7 @@ impl Call<'_> {
     }
 }
 
-/// Method, path and least role of every call, for the test of their page.
+/// Returns the method, path and minimum role of every endpoint, for the test that checks the reference page.
 #[cfg(test)]
 pub(crate) fn routes() -> Vec<(&'static str, &'static str, String)> {
     let calls = path::ROUTES.iter().flat_map(|route| {
@@ -195,7 +196,7 @@ pub(crate) fn routes() -> Vec<(&'static str, &'static str, String)> {
     calls.collect()
 }
 
-/// What every call has.
+/// The context that every management handler receives.
 struct Call<'a> {
     worker: &'a Worker,
     parts: &'a Dependencies,
@@ -204,7 +205,7 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// A look at the state of the cluster.
+    /// Runs a function on this node's copy of the cluster state. Returns a 503 error if the node has none yet.
     fn look<R>(&self, mut look: impl FnMut(&rollcall_cluster::ClusterState) -> R) -> Result<R, Problem> {
         let mut seen = None;
         self.parts.access.look(&mut |state| seen = Some(look(state)));
@@ -212,7 +213,7 @@ impl Call<'_> {
     }
 }
 
-/// Reads the body as JSON; `sentence` says what this call takes.
+/// Reads the request body as JSON. `sentence` is the error detail that describes the expected body.
 async fn body<T: DeserializeOwned>(request: &mut Request, sentence: &'static str) -> Result<T, Problem> {
     let bytes = body::read(request, BODY_BYTES_MAX, Problem::CHANGE_TOO_LARGE).await?;
     serde_json::from_slice(body::json(&bytes)).map_err(|_| Problem::bad_json(sentence))

@@ -1,4 +1,4 @@
-//! The description of the management API (OpenAPI 3.1), made from the code, and the page that shows it.
+//! Generates and serves the management API's OpenAPI 3.1 document, and serves its viewer page.
 
 use super::{
     access::{
@@ -26,7 +26,7 @@ use utoipa::{
     },
 };
 
-/// Below [`super::PREFIX`].
+/// The document's path, relative to [`super::PREFIX`].
 const DOCUMENT: &str = "openapi.json";
 const PAGE: &str = include_str!("openapi.html");
 
@@ -34,8 +34,8 @@ const PAGE: &str = include_str!("openapi.html");
 #[openapi(
     info(
         title = "Rollcall management",
-        description = "Any node answers. A change goes to the leader of the cluster group, and its answer comes when a quorum \
-                       has it. Times are milliseconds of cluster time.",
+        description = "Any node can serve a request. A write is forwarded to the leader of the cluster group and returns \
+         once a quorum has committed it. Times are Unix times in milliseconds, unless stated otherwise.",
         license(name = "MIT OR Apache-2.0", identifier = "MIT OR Apache-2.0"),
     ),
     paths(
@@ -106,7 +106,7 @@ const PAGE: &str = include_str!("openapi.html");
 )]
 struct Description;
 
-/// What all operations have alike.
+/// Adds the parts common to all operations: security schemes, operation ids, tags, required roles and error responses.
 struct Completed;
 
 impl Modify for Completed {
@@ -140,7 +140,7 @@ impl Modify for Completed {
     }
 }
 
-/// What a call may be refused with, by what it takes.
+/// Returns the error statuses that an operation can produce, derived from its method, parameters and body.
 fn refusals(method: &Method, operation: &Operation) -> Vec<StatusCode> {
     let parameters = || {
         operation.parameters.iter().flatten().filter_map(|parameter| match parameter {
@@ -174,7 +174,6 @@ fn refusals(method: &Method, operation: &Operation) -> Vec<StatusCode> {
     statuses
 }
 
-/// The operations of a path that there are.
 fn operations(item: &mut PathItem) -> impl Iterator<Item = (Method, &mut Operation)> {
     let PathItem { get, put, post, delete, .. } = item;
     let all = [(Method::GET, get), (Method::PUT, put), (Method::POST, post), (Method::DELETE, delete)];
@@ -183,7 +182,7 @@ fn operations(item: &mut PathItem) -> impl Iterator<Item = (Method, &mut Operati
 
 static JSON: LazyLock<Bytes> = LazyLock::new(|| Bytes::from(Description::openapi().to_json().unwrap_or_default()));
 
-/// The description or its page, which hold no secret; `None` for any other path.
+/// Serves the OpenAPI document or its viewer, which need no authentication. Returns `None` for any other path.
 pub(super) fn respond(method: &Method, path: &str) -> Option<Response<Bytes>> {
     let (content_type, body) = match path.strip_prefix(super::PREFIX)? {
         "" => ("text/html; charset=utf-8", Bytes::from_static(PAGE.as_bytes())),

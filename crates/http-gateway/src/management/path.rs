@@ -1,4 +1,4 @@
-//! Which resource a path names, which methods it has, and which role each takes.
+//! The management API's route table: the resource, allowed methods and required roles of each path.
 
 use super::PREFIX;
 use crate::{
@@ -17,7 +17,7 @@ const PUT_METHODS: &str = "PUT";
 const PUT_DELETE_METHODS: &str = "PUT, DELETE";
 const POST_METHODS: &str = "POST";
 
-/// What a path names.
+/// The resource that a path identifies.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Resource {
     Cluster,
@@ -62,7 +62,8 @@ pub(super) enum Resource {
 }
 
 impl Resource {
-    /// Whether conditions of a change are looked at: what it names has an `ETag`, or is made by its content.
+    /// Returns true if writes accept preconditions: the resource has an `ETag`, or creates objects identified by their
+    /// content.
     pub(super) fn has_tag(&self) -> bool {
         use Resource as R;
         matches!(
@@ -81,24 +82,24 @@ impl Resource {
     }
 }
 
-/// One path, and what it takes.
+/// A path pattern with its allowed methods and required roles.
 pub(super) struct Route {
-    /// Below [`PREFIX`]; a segment in braces is a name, URL-encoded.
+    /// The pattern, relative to [`PREFIX`]. A segment in braces is a URL-encoded parameter.
     pub(super) path: &'static str,
     pub(super) methods: &'static str,
     reads: Role,
-    /// The least role for all but reading.
+    /// The minimum role for methods other than GET and HEAD.
     changes: Role,
-    /// What it names, from up to two names.
+    /// Builds the resource from up to two path parameters.
     of: fn(String, String) -> Resource,
 }
 
-/// A path that viewers read and that is only read, or whose changes take that role.
+/// Creates a route that requires role `viewer` for reads and role `changes` for writes.
 const fn route(path: &'static str, methods: &'static str, changes: Role, of: fn(String, String) -> Resource) -> Route {
     Route { path, methods, reads: Role::Viewer, changes, of }
 }
 
-/// Every path there is; the first that fits counts.
+/// All routes. The first match wins.
 pub(super) const ROUTES: &[Route] = &[
     route("cluster", READ_METHODS, Role::Admin, |_, _| Resource::Cluster),
     route("nodes", READ_METHODS, Role::Admin, |_, _| Resource::Nodes),
@@ -124,7 +125,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("users/{username}", OBJECT_METHODS, Role::Admin, |name, _| Resource::User(name)),
     route("users/{username}/password", PUT_METHODS, Role::Admin, |name, _| Resource::UserPassword(name)),
     route("policies", READ_METHODS, Role::Admin, |_, _| Resource::Policies),
-    // Asks, and changes nothing.
+    // This POST is read-only, so role `viewer` is enough.
     route("policies/explain", POST_METHODS, Role::Viewer, |_, _| Resource::Explain),
     route("policies/{name}", OBJECT_METHODS, Role::Admin, |name, _| Resource::Policy(name)),
     route("policies/{name}/place", PUT_METHODS, Role::Admin, |name, _| Resource::PolicyPlace(name)),
@@ -139,15 +140,12 @@ pub(super) const ROUTES: &[Route] = &[
     route("audit", READ_METHODS, Role::Admin, |_, _| Resource::Audit),
     route("refusals", READ_METHODS, Role::Admin, |_, _| Resource::Refusals),
     route("authenticators", READ_METHODS, Role::Admin, |_, _| Resource::Authenticators),
-    // It holds what of passwords is stored.
+    // A backup contains password hashes, so reading it requires role `admin`.
     Route { reads: Role::Admin, ..route("backup", MADE_METHODS, Role::Admin, |_, _| Resource::Backup) },
 ];
 
 impl Route {
-    /// The route of a path and what it names.
-    ///
-    /// # Errors
-    /// When there is none.
+    /// Returns the route and resource for a path, or a 404 error.
     pub(super) fn of(path: &str) -> Result<(&'static Route, Resource), Problem> {
         let rest = path.strip_prefix(PREFIX).unwrap_or_default();
         for route in ROUTES {
@@ -160,7 +158,7 @@ impl Route {
         Err(Problem::NO_SUCH_RESOURCE)
     }
 
-    /// The raw names in a path; `None` when it is another one. A name has at least one character.
+    /// Returns the undecoded path parameters, or `None` if the path does not match. A parameter must not be empty.
     fn names<'p>(&self, path: &'p str) -> Option<[&'p str; 2]> {
         let mut names = [""; 2];
         let mut free = names.iter_mut();
@@ -180,10 +178,7 @@ impl Route {
         segments.next().is_none().then_some(names)
     }
 
-    /// The least role that may do this.
-    ///
-    /// # Errors
-    /// When there is no such method.
+    /// Returns the minimum role for a method, or a 405 error if the route does not allow the method.
     pub(super) fn wanted_role(&self, method: &Method) -> Result<Role, Problem> {
         if !self.methods.split(", ").any(|name| name == method.as_str()) {
             return Err(Problem::method_not_allowed(self.methods));

@@ -1,4 +1,4 @@
-//! The instance's quota: what it is, and how the nodes share it at present.
+//! The endpoint that reports the instance's quota and each node's current share.
 
 use super::Call;
 use crate::response::json;
@@ -15,16 +15,16 @@ struct Quota {
     limits: Vec<Limit>,
 }
 
-/// Of a rate in units a second; of connections and subscriptions what there may be, and is, at a time.
+/// One limit and its usage. Values are per second for rates, and concurrent counts for connections and subscriptions.
 #[derive(Serialize, ToSchema)]
 struct Limit {
-    /// As in the section limits of the configuration.
+    /// The key in the configuration section `[limits]`.
     name: &'static str,
-    /// 0: there is none.
+    /// 0 means unlimited.
     limit: u32,
-    /// What the nodes may use.
+    /// The sum of the shares granted to the nodes.
     granted: u64,
-    /// What they are asked for, or what is there. 0 for a rate without a limit: it is not counted.
+    /// The requested rate, or the current count. Always 0 for a rate without a limit, which is not measured.
     demand: u64,
     nodes: Vec<Part>,
 }
@@ -37,11 +37,11 @@ struct Part {
     demand: u32,
 }
 
-/// The instance's limits, what of them is in use, and how the nodes share them.
+/// Returns the instance's limits, their usage and each node's share.
 #[utoipa::path(
     get,
     path = "/api/v1/quota",
-    responses((status = 200, description = "done", body = Quota)),
+    responses((status = 200, description = "success", body = Quota)),
 )]
 pub(super) fn quota(call: &Call<'_>) -> Response<Bytes> {
     let view = call.parts.quota.view();

@@ -1,4 +1,4 @@
-//! Who was not let in lately, and why.
+//! The endpoint that lists recently rejected connections and the reasons.
 
 use super::Call;
 use crate::{error_response::Problem, in_runtime::InRuntime, request::parameters::Parameters, response::json};
@@ -10,7 +10,6 @@ use serde::Serialize;
 use std::{collections::BTreeMap, pin::pin};
 use utoipa::ToSchema;
 
-/// Where no number is said.
 const MOST: u64 = 100;
 const PARAMETERS: &[&str] = &["text", "limit"];
 
@@ -18,37 +17,39 @@ const PARAMETERS: &[&str] = &["text", "limit"];
 #[schema(as = Refusals)]
 struct Shown {
     refusals: Vec<ShownRefusal>,
-    /// Nodes that did not answer: what only they know is missing.
+    /// Nodes that did not respond. Their rejections are missing from the result.
     unanswered: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Refusal)]
 struct ShownRefusal {
-    /// When the last of them ended, in milliseconds since 1970 by the clock of its node.
+    /// The time of the latest of these rejections, as Unix time in milliseconds on the rejecting node.
     at: u64,
-    /// How many alike there were, one after another.
+    /// The number of consecutive identical rejections merged into this entry.
     times: u32,
     node: String,
     address: String,
-    /// As in CONNECT; null where none came.
+    /// The client id from the CONNECT packet; null if no CONNECT was received.
     client_id: Option<String>,
     username: Option<String>,
-    /// `refused` by the broker, or `tls`, `invalid`, `connect_timeout`, `proxy_header`, `crowded_out`.
+    /// One of `refused` (by the broker), `tls`, `invalid`, `connect_timeout`, `proxy_header` or `crowded_out`.
     cause: String,
     why: String,
 }
 
-/// Connections that were not let in lately, on all nodes, the latest first.
+/// Lists recently rejected connections on all nodes, newest first.
 #[utoipa::path(
     get,
     path = "/api/v1/refusals",
-    params(("text" = Option<String>, Query, description = "a part of the client id, the user name or the address"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "done", body = Shown)),
+    params(("text" = Option<String>, Query, description = "only entries whose client id, user name or address contains this text"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = Shown)),
 )]
 pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true)?;
-    let limit = parameters.number("limit", 1..=REFUSALS_KEPT as u64, "limit is 1 to 1000")?.unwrap_or(MOST);
+    let limit = parameters
+        .number("limit", 1..=REFUSALS_KEPT as u64, "limit must be an integer from 1 to 1000")?
+        .unwrap_or(MOST);
     let text = parameters.get("text").unwrap_or_default();
     let _permit = call.worker.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
     let future = pin!(call.parts.refusals.refusals(text, usize::try_from(limit).unwrap_or(usize::MAX)));

@@ -1,11 +1,11 @@
-//! Shapes of the management API's documents that are made elsewhere, as its description gives them. Nothing is made of
-//! these; that they are true is seen by asking a server (`tests/openapi`).
-#![allow(dead_code, reason = "their schema is all that is wanted of them")]
+//! OpenAPI schemas for JSON documents whose real types are defined elsewhere. These types are never instantiated.
+//! `tests/openapi` checks them against a running server.
+#![allow(dead_code, reason = "these types exist only for their OpenAPI schemas")]
 
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// What an account may do.
+/// A role, which determines the management calls that a user or token may make.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = Role)]
@@ -16,7 +16,7 @@ pub(super) enum RoleName {
     Admin,
 }
 
-/// What a matching policy does.
+/// Whether a matching policy allows or denies the action.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = Effect)]
@@ -25,7 +25,7 @@ pub(super) enum EffectName {
     Deny,
 }
 
-/// What somebody wants to do.
+/// The MQTT action to authorize.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = Action)]
@@ -35,7 +35,7 @@ pub(super) enum ActionName {
     Sub,
 }
 
-/// What a block rule looks at.
+/// The connection attribute that a block rule matches.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = BlockKind)]
@@ -45,26 +45,26 @@ pub(super) enum BlockKindName {
     Address,
 }
 
-/// A policy. The first that matches decides.
+/// An authorization policy. The first matching policy decides.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Policy)]
 pub(super) struct PolicyShape {
     name: String,
     effect: EffectName,
     actions: Vec<ActionName>,
-    /// Topic patterns; none means every topic.
+    /// Topic patterns. An empty list matches every topic.
     resources: Vec<String>,
     client_id: Option<String>,
     username: Option<String>,
-    /// An address or a CIDR block.
+    /// An IP address or a CIDR block.
     ip: Option<String>,
     qos: Vec<u8>,
-    /// 1: retained ones only, 2: others only, 3: both.
+    /// 1 matches only retained messages, 2 only non-retained messages, and 3 both.
     #[schema(minimum = 1, maximum = 3)]
     retain: u8,
 }
 
-/// One entry of an ACL, as a token claims it.
+/// One entry of a token's ACL claim.
 #[derive(Serialize, ToSchema)]
 pub(super) struct AclEntry {
     permission: EffectName,
@@ -87,20 +87,20 @@ enum ClaimedAction {
 #[derive(Serialize, ToSchema)]
 pub(super) struct ClientPage {
     clients: Vec<Client>,
-    /// What `cursor` of the next page is; null on the last one.
+    /// The value of `cursor` for the next page; null on the last page.
     cursor: Option<String>,
 }
 
-/// What is told of one client.
+/// The recorded state of one client.
 #[derive(Serialize, ToSchema)]
 struct Client {
     client_id: String,
     online: bool,
-    /// Grows with each connection.
+    /// A number that increases with each connection of this client id.
     epoch: Option<u64>,
-    /// While online.
+    /// The node that holds the connection; null while the client is offline.
     node: Option<String>,
-    /// In its present state since then, in milliseconds.
+    /// When the client entered its current state (online or offline), as Unix time in milliseconds.
     since: Option<u64>,
     last_disconnect: Option<LastDisconnect>,
     username: Option<String>,
@@ -114,19 +114,19 @@ struct LastDisconnect {
     reason: String,
 }
 
-/// All that is known of one client.
+/// The presence details of one client.
 #[derive(Serialize, ToSchema)]
 pub(super) struct ClientPresence {
     #[serde(flatten)]
     client: Client,
     partition: u16,
-    /// The read position in the log of the partition.
+    /// The index in the partition's log at which the state was read.
     index: u64,
     lease_ms: u64,
     half_open_bound_ms: Option<u64>,
 }
 
-/// Why a call was refused (RFC 9457).
+/// An error response (RFC 9457).
 #[derive(Serialize, ToSchema)]
 #[schema(as = Problem)]
 pub(super) struct ProblemShape {
@@ -134,15 +134,15 @@ pub(super) struct ProblemShape {
     title: String,
     #[schema(minimum = 400, maximum = 599)]
     status: u16,
-    /// A sentence.
+    /// A human-readable explanation.
     detail: String,
-    /// What programs read.
+    /// A stable, machine-readable error code.
     code: String,
-    /// Of a change that is answered with 503.
+    /// In a 503 response to a write: whether the write may have been applied.
     may_have_happened: Option<bool>,
 }
 
-/// Where a device's certificate stands.
+/// The state of a device certificate.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[schema(as = CertificateState)]
@@ -159,6 +159,6 @@ pub(super) enum CertificateStateName {
 pub(super) struct UserShape {
     username: String,
     role: RoleName,
-    /// Whether the password can be proved by SCRAM-SHA-256.
+    /// Whether the user can authenticate with SCRAM-SHA-256.
     scram: bool,
 }

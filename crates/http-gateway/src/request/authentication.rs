@@ -1,5 +1,4 @@
-//! Who asks, on either listener: the account behind the `Authorization` header, or behind the certificate that the client
-//! showed.
+//! Authenticates HTTP requests on all listeners, by the `Authorization` header or the client certificate.
 
 use crate::{
     config::Dependencies,
@@ -14,20 +13,20 @@ use rollcall_contracts::{Account, Asked, AuthError, SourceAddress};
 use rollcall_types::{CLIENT_ID_BYTES_MAX, ClientId};
 use std::{net::Ipv4Addr, pin::pin, sync::Arc};
 
-/// Who decides where [`rollcall_contracts::Explanation`] names a block rule.
+/// The value of `by` in a [`rollcall_contracts::Explanation`] when a block rule made the decision.
 const BLOCK_RULE: &str = "block_rule";
 
-/// The account of a request: at once where its credentials were verified before, else after a hash on other threads.
+/// Authenticates a request. Cached credentials are accepted immediately; other passwords are hashed on another thread.
 pub(crate) async fn account(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, AuthError> {
     let certificate = certificate(request);
-    // A certificate may be that of one client id alone.
+    // A certificate may be bound to a single client id.
     let client_id = certificate.and_then(|_| named(request));
     let authorization = authorization(request).map(HeaderValue::as_bytes);
     account_of(parts, authorization, certificate.map(|shown| &**shown), client_id.as_ref(), source_address(request))
         .await
 }
 
-/// The account of a request to the management API: that of a token, where one is presented, else as everywhere.
+/// Authenticates a management request by its bearer token if it has one, and otherwise like any other request.
 pub(crate) async fn manager(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, AuthError> {
     match authorization(request).filter(|value| is_bearer(value)) {
         Some(value) => parts.admission.authenticate_bearer(value.as_bytes(), source_address(request)),
@@ -35,23 +34,22 @@ pub(crate) async fn manager(parts: &Dependencies, request: &Request) -> Result<A
     }
 }
 
-/// Whether a block rule keeps out this account, or whoever comes from there.
+/// Returns true if a block rule matches this user or source address.
 pub(crate) fn is_blocked(parts: &Dependencies, account: &Account, source: SourceAddress) -> bool {
     parts.admission.explain(account, &Asked::connect(None, source)).by == BLOCK_RULE
 }
 
-/// Where a request came from.
 pub(crate) fn source_address(request: &Request) -> SourceAddress {
     // Only a Unix socket has no peer address, and the gateway opens none.
     request.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())
 }
 
-/// The client id of one that proves itself by its certificate alone: the common name.
+/// Returns the certificate's common name as the client id, if the request authenticates only with a certificate.
 pub(crate) fn own_client_id(request: &Request) -> Option<&str> {
     certificate(request).filter(|_| authorization(request).is_none())?.common_name()
 }
 
-/// What a request shows of who sends it, for an answer that goes on: its reader is looked at again.
+/// A copy of a request's credentials, kept to authenticate the reader of a long-lived stream again.
 pub(crate) struct Credentials {
     authorization: Option<HeaderValue>,
     certificate: Option<Arc<ShownCertificate>>,
@@ -69,13 +67,13 @@ impl Credentials {
         }
     }
 
-    /// The account by now, on the data plane.
+    /// Authenticates the stored credentials for the data plane.
     pub(crate) async fn account(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
         let authorization = self.authorization.as_ref().map(HeaderValue::as_bytes);
         account_of(parts, authorization, self.certificate.as_deref(), self.client_id.as_ref(), self.source).await
     }
 
-    /// The account by now, on the management API.
+    /// Authenticates the stored credentials for the management API.
     pub(crate) async fn manager(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
         match self.authorization.as_ref().filter(|value| is_bearer(value)) {
             Some(value) => parts.admission.authenticate_bearer(value.as_bytes(), self.source),
@@ -84,7 +82,7 @@ impl Credentials {
     }
 }
 
-/// A user name and a password count before a certificate, which then only adds what it says of the client.
+/// A user name and password take precedence over a certificate, which then only supplies fields for policies.
 async fn account_of(
     parts: &Dependencies,
     authorization: Option<&[u8]>,
@@ -114,7 +112,7 @@ fn certificate(request: &Request) -> Option<&Arc<ShownCertificate>> {
     request.conn_data()
 }
 
-/// The client id that the query names, where it names one: whether it may is looked at later.
+/// Returns the `client_id` query parameter if it is present and valid. It is authorized later.
 fn named(request: &Request) -> Option<ClientId> {
     query_client_id(request.uri().query(), CLIENT_ID_BYTES_MAX).ok().flatten()
 }

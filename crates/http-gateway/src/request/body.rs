@@ -1,5 +1,5 @@
-//! A request's body, within bounds: read, or read and forgotten where nobody asked for one, so that the connection can be
-//! kept.
+//! Reads request bodies with size and time limits. An unexpected body is read and discarded, so that the connection can
+//! be reused.
 
 use crate::error_response::Problem;
 use actix_http::{
@@ -10,24 +10,24 @@ use actix_web::rt::time::timeout;
 use futures_util::StreamExt;
 use std::time::Duration;
 
-/// Most bytes of a body that are read and forgotten; beyond it 413 and the connection ends.
+/// Maximum size of a body that is discarded. A larger body gets 413, and the connection is closed.
 pub(crate) const IGNORED_BODY_BYTES_MAX: usize = 64 * 1024;
-/// Longest wait for the whole body.
+/// Timeout for reading the whole body.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Reads the request's body to its end and forgets it.
+/// Reads and discards the request body.
 pub(crate) async fn ignore(request: &mut Request) -> Result<(), Problem> {
     take(request, IGNORED_BODY_BYTES_MAX, Problem::BODY_TOO_LARGE, |_| {}).await
 }
 
-/// Reads the request's body to its end; one of more bytes is the problem `too_large`.
+/// Reads the whole request body. Returns the error `too_large` if the body exceeds `bytes_max`.
 pub(crate) async fn read(request: &mut Request, bytes_max: usize, too_large: Problem) -> Result<Vec<u8>, Problem> {
     let mut body = Vec::new();
     take(request, bytes_max, too_large, |chunk| body.extend_from_slice(chunk)).await?;
     Ok(body)
 }
 
-/// A body as JSON, without the byte-order mark that a file may begin with (RFC 8259, 8.1).
+/// Strips the UTF-8 byte-order mark that a JSON file may start with (RFC 8259, 8.1).
 pub(crate) fn json(body: &[u8]) -> &[u8] {
     body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body)
 }
@@ -42,8 +42,8 @@ async fn take(
         Payload::None => return Ok(()),
         _ => request.take_payload(),
     };
-    // An upgrade that is not taken (RFC 9110, 7.8) looks like a body without end: it is left unread, which ends the
-    // connection after the answer.
+    // An ignored upgrade request (RFC 9110, 7.8) appears to have an endless body. Leave it unread, which closes the
+    // connection after the response.
     let headers = request.head().headers();
     let framed = headers.contains_key(CONTENT_LENGTH) || headers.contains_key(TRANSFER_ENCODING);
     if !framed && request.version() < Version::HTTP_2 {
@@ -67,7 +67,7 @@ async fn take(
     timeout(BODY_WAIT_MAX, read).await.unwrap_or(Err(Problem::BODY_TOO_SLOW))
 }
 
-/// The length of the body, where the request says it.
+/// Returns the value of `Content-Length`, if present and valid.
 pub(crate) fn declared_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.trim().parse().ok()
 }

@@ -1,5 +1,5 @@
-//! The certificate that a client showed on a connection of the data plane, and the account that it stands for. That is found
-//! out by the authenticators of MQTT clients, and remembered for the connection while nothing changes.
+//! Authenticates data plane connections by their TLS client certificate, using the same authenticators as MQTT. The
+//! result is cached per connection until the access rules change.
 
 use crate::{config::Dependencies, in_runtime::InRuntime};
 use actix_http::Extensions;
@@ -16,22 +16,23 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-/// See the module.
+/// The client certificate of one connection, with its cached authentication result.
 pub(crate) struct ShownCertificate {
-    /// `None`: the server name that the client asked for demands another one than it showed, or one at all.
+    /// `None` if the requested server name (SNI) requires a certificate, and the client presented none or an
+    /// unacceptable one.
     certificate: Option<Arc<ClientCertificate>>,
     found: Mutex<Option<Found>>,
 }
 
-/// The account that was found last.
+/// The result of the last successful authentication.
 struct Found {
     client_id: String,
-    /// Of users, policies and certificates.
+    /// The version of users, policies and certificates for which this result is valid.
     version: u64,
     account: Arc<Account>,
 }
 
-/// Looks at a connection whose handshake is done, and keeps what the client showed.
+/// Stores the client certificate in the connection's extensions after the TLS handshake.
 pub(crate) fn keep(certificates: &Certificates, connection: &dyn Any, of_connection: &mut Extensions) {
     let Some(stream) = connection.downcast_ref::<TlsStream<TcpStream>>() else { return };
     let (_, session) = stream.get_ref();
@@ -44,20 +45,17 @@ pub(crate) fn keep(certificates: &Certificates, connection: &dyn Any, of_connect
 }
 
 impl ShownCertificate {
-    /// The certificate.
-    ///
-    /// # Errors
-    /// When the client should have shown another one.
+    /// Returns the certificate, or an error if the client did not present an acceptable one.
     pub(crate) fn admitted(&self) -> Result<&Arc<ClientCertificate>, AuthError> {
         self.certificate.as_ref().ok_or(AuthError::Rejected)
     }
 
-    /// The common name of its subject: the client id of one device with one certificate.
+    /// Returns the subject's common name, which serves as the client id when each device has its own certificate.
     pub(crate) fn common_name(&self) -> Option<&str> {
         self.certificate.as_ref()?.fields.common_name.as_deref()
     }
 
-    /// The account that it stands for by itself, of a client of this id or, without one, of its common name.
+    /// Authenticates with the certificate alone. The client id defaults to the certificate's common name.
     pub(crate) async fn account(
         &self,
         parts: &Dependencies,
@@ -65,7 +63,7 @@ impl ShownCertificate {
         source: SourceAddress,
     ) -> Result<Arc<Account>, AuthError> {
         let client_id = client_id.map(ClientId::as_str).or(self.common_name()).unwrap_or_default();
-        // Read first: what changes meanwhile leaves a memory that is old already.
+        // Read the version first, so that a concurrent change invalidates the cached result.
         let version = parts.admission.access_version();
         let is_this = |found: &&Found| found.version == version && found.client_id == client_id;
         let remembered = self.found.lock().as_ref().filter(is_this).map(|found| Arc::clone(&found.account));
@@ -82,7 +80,7 @@ impl ShownCertificate {
                 account
             }
         };
-        // The handshake was done while it counted.
+        // The certificate was valid during the handshake, but may have expired since.
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         match account.expires_at_ms.is_some_and(|at| now_ms >= u128::from(at)) {
             true => Err(AuthError::Rejected),

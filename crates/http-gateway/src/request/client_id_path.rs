@@ -1,12 +1,12 @@
-//! The client id in the raw request target, decoded exactly once.
+//! Decodes the client id in the raw request target exactly once.
 //!
-//! Any UTF-8 text is a client id, `/`, `%`, `+`, `..` and `a%2F%2Fb` included, so nothing may normalise the path
-//! before this code sees it, and nothing may decode it again.
+//! A client id may contain `/`, `%`, `+`, `..` or `a%2F%2Fb`. The path must therefore not be normalised before this
+//! code sees it, and must not be decoded again afterwards.
 
 use rollcall_types::{ClientId, ClientIdError};
 use std::borrow::Cow;
 
-/// Why a path segment or a query parameter is no client id.
+/// The reason why a path segment or query parameter is not a valid client id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BadClientId {
     Empty,
@@ -16,12 +16,12 @@ pub(crate) enum BadClientId {
     TooLong,
 }
 
-/// Decodes a path segment. A plus is a plus (RFC 3986 gives it no other meaning).
+/// Decodes a path segment into a client id. A `+` stays a `+`, because RFC 3986 gives it no special meaning.
 pub(crate) fn decode_segment(raw: &str, bytes_max: usize) -> Result<ClientId, BadClientId> {
     checked(&percent_decoded(raw, false)?, bytes_max)
 }
 
-/// A client id, decoded.
+/// Validates an already decoded client id.
 pub(crate) fn checked(text: &str, bytes_max: usize) -> Result<ClientId, BadClientId> {
     if text.len() > bytes_max {
         return Err(BadClientId::TooLong);
@@ -33,7 +33,7 @@ pub(crate) fn checked(text: &str, bytes_max: usize) -> Result<ClientId, BadClien
     })
 }
 
-/// Decodes once, to text.
+/// Percent-decodes once and checks that the result is UTF-8.
 pub(crate) fn percent_decoded(raw: &str, plus_is_space: bool) -> Result<Cow<'_, str>, BadClientId> {
     match percent_decoded_bytes(raw, plus_is_space)? {
         Cow::Borrowed(_) => Ok(Cow::Borrowed(raw)),
@@ -41,7 +41,7 @@ pub(crate) fn percent_decoded(raw: &str, plus_is_space: bool) -> Result<Cow<'_, 
     }
 }
 
-/// Decodes once; borrowed where nothing was encoded.
+/// Percent-decodes once. Borrows the input if it contains nothing to decode.
 pub(crate) fn percent_decoded_bytes(raw: &str, plus_is_space: bool) -> Result<Cow<'_, [u8]>, BadClientId> {
     let special = |byte: &u8| *byte == b'%' || (plus_is_space && *byte == b'+');
     let bytes = raw.as_bytes();

@@ -1,8 +1,8 @@
-//! Where a list goes on, as clients hold it: a text that means nothing to them, and that is refused when it was not made
-//! here for this very list.
+//! Pagination cursors for the client list. A cursor is an opaque string that is valid only for the cluster and the
+//! filters that produced it.
 //!
-//! A cursor gives nobody a right: who holds one is authorized anew on each page. The checksum is there so that one which
-//! was cut short, mixed up with another list's or taken to another cluster is distinguished from one that goes on.
+//! A cursor grants no access: each page request is authorized separately. Its checksum detects a cursor that is
+//! truncated, belongs to another list or comes from another cluster.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use rollcall_contracts::ClientsQuestion;
@@ -10,18 +10,18 @@ use rollcall_presence::PagePlace;
 use rollcall_types::ClientId;
 use sha2::{Digest, Sha256};
 
-/// The form written by this program.
+/// The version of the cursor format.
 const VERSION: u8 = 1;
 const CHECK_BYTES: usize = 12;
-/// Longest part of an id that a cursor holds: base64 makes it a third longer, and it must fit into a request target. A
-/// longer id is cut, and what begins with the part that is left counts as listed.
+/// Maximum number of client id bytes in a cursor, which must fit into a request target after base64 encoding. A longer
+/// id is truncated, and the next page skips all ids that start with the truncated id.
 pub(crate) const CURSOR_ID_BYTES_MAX: usize = 32 * 1024;
 
-/// Not a cursor of this list.
+/// The cursor is invalid for this list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct BadCursor;
 
-/// Writes where `question`'s list goes on behind an id.
+/// Encodes a cursor that resumes the list after the client id `behind`.
 pub(crate) fn written(cluster: &str, question: &ClientsQuestion, behind: &ClientId) -> String {
     let id = behind.as_str();
     let after = &id[..id.floor_char_boundary(CURSOR_ID_BYTES_MAX)];
@@ -32,7 +32,7 @@ pub(crate) fn written(cluster: &str, question: &ClientsQuestion, behind: &Client
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Reads where `question`'s list goes on.
+/// Decodes a cursor and verifies that it belongs to this cluster and these filters.
 pub(crate) fn read(cluster: &str, question: &ClientsQuestion, text: &str) -> Result<PagePlace, BadCursor> {
     let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| BadCursor)?;
     let (&[version, flag], rest) = bytes.split_first_chunk::<2>().ok_or(BadCursor)?;
@@ -45,7 +45,8 @@ pub(crate) fn read(cluster: &str, question: &ClientsQuestion, text: &str) -> Res
     if *found == check(cluster, question, &place) { Ok(place) } else { Err(BadCursor) }
 }
 
-/// Over the cluster, the filters and the place, each with its length. The size of the page may change from page to page.
+/// Hashes the cluster name, the filters and the position, each with its length. The page size is excluded, so it may
+/// change between pages.
 fn check(cluster: &str, question: &ClientsQuestion, place: &PagePlace) -> [u8; CHECK_BYTES] {
     let ClientsQuestion { prefix, node, username, online, since, from: _, limit: _ } = question;
     let mut hash = Sha256::new();

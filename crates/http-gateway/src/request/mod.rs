@@ -1,4 +1,4 @@
-//! What is read from a request on either listener: who asks, path, parameters, body.
+//! Request parsing for all listeners: credentials, path, query parameters and body.
 
 pub(crate) mod authentication;
 pub(crate) mod body;

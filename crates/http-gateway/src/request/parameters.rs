@@ -1,30 +1,30 @@
-//! The parameters of a query string: form-encoded, so a plus is a space. Of several with one name, all must agree with
-//! the first: what is done must not depend on who reads the query.
+//! Parses form-encoded query strings, in which `+` is a space. A repeated parameter must have the same value each time,
+//! so that the result does not depend on which occurrence a parser reads.
 
 use crate::request::client_id_path::{BadClientId, checked, percent_decoded};
 use rollcall_types::ClientId;
 use std::{borrow::Cow, collections::BTreeMap};
 
-/// Why the query string is not understood.
+/// The reason why a query string was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BadParameter {
-    /// The value of `client_id` is no client id.
+    /// The value of `client_id` is not a valid client id.
     ClientId(BadClientId),
-    /// A name with several values.
+    /// This parameter appears with different values.
     Repeated(&'static str),
-    /// A value that cannot be what the name asks for, said in a sentence.
+    /// A value is invalid. The string is the error detail.
     Value(&'static str),
-    /// A name that means nothing here.
+    /// The endpoint has no parameter with this name.
     Unknown,
 }
 
-/// The parameters that mean something, by name.
+/// The decoded values of an endpoint's known query parameters.
 #[derive(Debug)]
 pub(crate) struct Parameters<'a>(BTreeMap<&'static str, Cow<'a, str>>);
 
 impl<'a> Parameters<'a> {
-    /// Reads those of `known` names. Others are left aside, or refused where a filter that is not understood would give
-    /// an answer that nobody asked for.
+    /// Parses the `known` parameters. Set `others_are_refused` if ignoring a misspelled parameter, such as a filter,
+    /// would give a misleading result.
     pub(crate) fn of(
         query: Option<&'a str>,
         known: &'static [&'static str],
@@ -33,7 +33,7 @@ impl<'a> Parameters<'a> {
         Parameters::with(query, known, |_| others_are_refused)
     }
 
-    /// The same; whether another name is refused depends on it.
+    /// Like `of`, but `is_refused` decides for each unknown name whether to reject it.
     pub(crate) fn with(
         query: Option<&'a str>,
         known: &'static [&'static str],
@@ -49,7 +49,7 @@ impl<'a> Parameters<'a> {
             };
             let bad = |error| match name {
                 "client_id" => BadParameter::ClientId(error),
-                _ => BadParameter::Value("a query parameter has a bad percent-escape or is not UTF-8"),
+                _ => BadParameter::Value("a query parameter has an invalid percent-escape or is not valid UTF-8"),
             };
             let value = percent_decoded(value, true).map_err(bad)?;
             if found.insert(name, value.clone()).is_some_and(|first| first != value) {
@@ -59,12 +59,11 @@ impl<'a> Parameters<'a> {
         Ok(Parameters(found))
     }
 
-    /// The value of a name, if it is there.
     pub(crate) fn get(&self, name: &'static str) -> Option<&str> {
         self.0.get(name).map(|value| &**value)
     }
 
-    /// The value as a whole number within bounds; `sentence` says which there are.
+    /// Parses a parameter as an integer within `bounds`. `sentence` is the error detail for an invalid value.
     pub(crate) fn number(
         &self,
         name: &'static str,
@@ -72,20 +71,20 @@ impl<'a> Parameters<'a> {
         sentence: &'static str,
     ) -> Result<Option<u64>, BadParameter> {
         let Some(text) = self.get(name) else { return Ok(None) };
-        // `parse` would take a sign.
+        // `parse` alone would accept a leading sign.
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let number = text.parse().ok().filter(|number| digits && bounds.contains(number));
         number.map(Some).ok_or(BadParameter::Value(sentence))
     }
 }
 
-/// Names and values of a query string in their order, still encoded.
+/// Returns the name-value pairs of a query string in order, without decoding them.
 pub(crate) fn pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
     let pairs = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
 }
 
-/// The query parameter `client_id`, if it is there.
+/// Parses the optional query parameter `client_id`.
 pub(crate) fn query_client_id(query: Option<&str>, bytes_max: usize) -> Result<Option<ClientId>, BadParameter> {
     let parameters = Parameters::of(query, &["client_id"], false)?;
     let text = parameters.get("client_id");

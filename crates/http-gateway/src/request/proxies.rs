@@ -1,5 +1,6 @@
-//! Who asks behind a proxy. A proxy names its client in `X-Forwarded-For`, behind whatever the client wrote there itself; so only
-//! proxies that the configuration names are believed, from the last entry on.
+//! Determines the client address behind reverse proxies. A proxy appends its client's address to `X-Forwarded-For`,
+//! after any entries that the client sent itself. The header is therefore read from right to left, and only configured
+//! proxies are trusted.
 
 use actix_http::{Request, header::HeaderName};
 use rollcall_cluster::Network;
@@ -7,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// From here on the request comes from whom the proxies name.
+/// Replaces the request's peer address with the client address that trusted proxies report.
 pub(crate) fn name_client(request: &mut Request, proxies: &[Network]) {
     let Some(peer) = request.peer_addr().filter(|_| !proxies.is_empty()) else { return };
     // A client can put any bytes in front of the entry that its proxy appends. They must not hide that entry.
@@ -19,8 +20,8 @@ pub(crate) fn name_client(request: &mut Request, proxies: &[Network]) {
     }
 }
 
-/// The first address from the end on that is none of a proxy, or the last one that can be read. Nobody becomes this machine by a
-/// header: whoever asks from here may do more.
+/// Returns the rightmost address that is not a trusted proxy, or the last valid address before an unparsable entry. A
+/// loopback address in the header is never accepted, because local callers have more permissions.
 fn client_address(peer: IpAddr, forwarded_for: &str, proxies: &[Network]) -> IpAddr {
     let is_proxy = |address: IpAddr| proxies.iter().any(|proxy| proxy.contains(address));
     let mut address = peer;
@@ -33,7 +34,7 @@ fn client_address(peer: IpAddr, forwarded_for: &str, proxies: &[Network]) -> IpA
     address
 }
 
-/// An address, with a port or without.
+/// Parses an IP address with an optional port.
 fn read(entry: &str) -> Option<IpAddr> {
     let with_port = || entry.parse().map(|address: SocketAddr| address.ip());
     let bare = entry.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(entry);

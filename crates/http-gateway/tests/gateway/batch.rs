@@ -144,13 +144,13 @@ fn over_quota_nothing_is_looked_up() {
     assert_eq!(answer.header("retry-after"), Some("4"));
     let calls = running.world.calls();
     assert!(calls.contains(&Call::Charge(2)) && !calls.iter().any(|call| matches!(call, Call::Statuses(_))));
-    assert!(!answer.body.contains("fewer"), "{}", answer.body);
+    assert!(!answer.body.contains("smaller"), "{}", answer.body);
     // Coming back would not help.
     let many: Vec<String> = (0..=AT_ONCE_MAX).map(|number| number.to_string()).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     let answer = running.connect().post(PATH, &json(), &ids(&many));
     assert_eq!((answer.status(), answer.problem_code().as_str()), (429, "over_quota"));
-    assert!(answer.body.contains("ask for fewer at once"), "{}", answer.body);
+    assert!(answer.body.contains("send smaller batches"), "{}", answer.body);
 }
 
 #[test]

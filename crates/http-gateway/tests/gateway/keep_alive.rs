@@ -64,7 +64,7 @@ fn what_is_no_change_is_refused_with_the_reason_and_costs_nothing() {
         ("?client-id=a&interval=60.5", 400, "bad_parameter", "whole number"),
         ("?client-id=a&interval=%2B60", 400, "bad_parameter", "whole number"),
         ("?client-id=a&interval=601", 400, "bad_parameter", "keep_alive_max_s"),
-        ("?client-id=a&interval=60&keepalive=1", 400, "bad_parameter", "the parameters are"),
+        ("?client-id=a&interval=60&keepalive=1", 400, "bad_parameter", "valid parameters are"),
         ("?client-id=&interval=60", 400, "bad_client_id", "empty"),
         ("?client-id=a%00&interval=60", 400, "bad_client_id", "U+0000"),
         ("?client-id=123456789012345678901&interval=60", 400, "bad_client_id", "too long"),

@@ -1,4 +1,5 @@
-//! Identifiers of a client's own QoS 2 messages that await PUBREL. Few sessions have any, and the others pay a pointer.
+//! The packet ids of a client's own QoS 2 messages that await PUBREL. Few sessions have any, so the set is boxed and
+//! costs the others only a pointer.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU16;
@@ -16,12 +17,12 @@ impl Accepted {
         self.0.iter().flat_map(|ids| ids.iter().copied())
     }
 
-    /// Whether it is new.
+    /// Returns true if the packet id is new.
     pub(crate) fn insert(&mut self, packet_id: NonZeroU16) -> bool {
         self.0.get_or_insert_default().insert(packet_id)
     }
 
-    /// The room stays for the next message.
+    /// Removes the packet id, but keeps the allocation for the next message.
     pub(crate) fn remove(&mut self, packet_id: NonZeroU16) {
         if let Some(ids) = &mut self.0 {
             ids.remove(&packet_id);

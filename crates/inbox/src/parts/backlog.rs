@@ -1,4 +1,5 @@
-//! Numbered deliveries that leave only at the front: those for another group, orphans, and those set aside for an import.
+//! A FIFO queue of numbered deliveries. It holds messages relayed to another group, orphans, and messages buffered
+//! during an import.
 
 use std::collections::VecDeque;
 
@@ -6,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::delivery::Delivery;
 
-/// `T` is what is kept beside each.
+/// `T` is extra data that is stored with each delivery.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Backlog<T> {
     waiting: VecDeque<(Delivery, T)>,

@@ -1,16 +1,16 @@
-//! A row of bits, and numbers in it that take about as many bits as they have.
+//! A bit vector with a variable-length integer encoding.
 //!
-//! A number is written against the [`Width`] that is expected of it: a 0 for each bit that it is wider, a 1, and its
-//! bits. Of a wider number the highest bit is known, and is left out.
+//! A number is encoded relative to its expected [`Width`]: one 0 for each bit by which it is wider, then a 1, then its
+//! bits. The highest bit of a wider number is always 1 and is omitted.
 
-/// Lowest bit first. All bits behind the end are 0.
+/// Stores the least significant bit first. All bits past the end are 0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bits {
     words: Box<[u64]>,
     len: usize,
 }
 
-/// How many bits the next number of a series is expected to have; below 64. Writer and reader learn it alike.
+/// The expected bit width of the next number in a series; below 64. The writer and the reader update it identically.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Width(u8);
 
@@ -25,7 +25,7 @@ fn lowest(count: u32, bits: u64) -> u64 {
 }
 
 impl Bits {
-    /// `bits` has none set beyond the lowest `count`.
+    /// Appends the lowest `count` bits of `bits`. All higher bits must be 0.
     pub(crate) fn push(&mut self, count: u32, bits: u64) {
         let (word, offset) = (self.len / 64, (self.len % 64) as u32);
         self.len += count as usize;
@@ -46,12 +46,13 @@ impl Bits {
         expected.learn(width);
     }
 
-    /// A small difference takes few bits, whichever its sign.
+    /// Appends the signed difference between `number` and `guess`. A small difference takes few bits.
     pub(crate) fn push_near(&mut self, expected: &mut Width, guess: u64, number: u64) {
         self.push_number(expected, zigzag(guess, number));
     }
 
-    /// Doubling would leave a quarter of all memory unused. An odd count fills a block of the allocator, beside its header.
+    /// Grows in small steps, because doubling would waste a quarter of the memory. An odd word count plus the
+    /// allocator's header fills an allocation exactly.
     #[cold]
     fn grow(&mut self) {
         let count = (self.len.div_ceil(64) + self.words.len() / 16).max(3) | 1;
@@ -66,7 +67,7 @@ impl Bits {
     }
 }
 
-/// Takes what was pushed, in the same order.
+/// Reads values in the order in which they were pushed.
 pub(crate) struct Reader<'a> {
     words: &'a [u64],
     at: usize,
@@ -102,7 +103,7 @@ impl Reader<'_> {
     }
 }
 
-/// The difference, with its sign in the lowest bit.
+/// Returns the difference with its sign in the lowest bit.
 pub(super) fn zigzag(from: u64, to: u64) -> u64 {
     let difference = to.wrapping_sub(from).cast_signed();
     ((difference << 1) ^ (difference >> 63)).cast_unsigned()

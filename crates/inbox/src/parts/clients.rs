@@ -1,4 +1,4 @@
-//! The slots in the order of their client ids. The ids are read from the inboxes, so that none is kept twice.
+//! An index of inbox slots, sorted by client id. It reads the ids from the inboxes, so that no id is stored twice.
 
 use rollcall_types::ClientId;
 
@@ -26,14 +26,14 @@ impl Clients {
         self.0.iter_from(at).skip(passed).copied()
     }
 
-    /// Once the inbox is in its slot.
+    /// Call this after the inbox has been stored in its slot.
     pub(crate) fn insert(&mut self, slot: Slot, inboxes: &Slots) {
         if let Some(Err(at)) = inboxes.get(slot).map(|inbox| self.search(&inbox.client_id, inboxes)) {
             self.0.insert_at(at, slot);
         }
     }
 
-    /// While the inbox is still in its slot.
+    /// Call this before the inbox is removed from its slot.
     pub(crate) fn remove(&mut self, slot: Slot, inboxes: &Slots) {
         if let Some(Ok(at)) = inboxes.get(slot).map(|inbox| self.search(&inbox.client_id, inboxes)) {
             self.0.remove_at(at);

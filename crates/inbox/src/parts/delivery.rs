@@ -10,16 +10,16 @@ use crate::command::Direct;
 use crate::contents::counted_bytes;
 use crate::query::{Item, Place};
 
-/// So many of the latest labels are searched for equal ones.
+/// Only this many of the newest labels are searched for a duplicate.
 const LABELS_SEARCHED: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Delivery {
     pub(crate) number: u64,
-    /// The place is in two fields, which saves its padding.
+    /// The log position is split into two fields to avoid struct padding.
     pub(crate) index: LogIndex,
     pub(crate) ordinal: u32,
-    /// 0 when only PUBREL is owed.
+    /// 0 if only PUBREL is pending.
     pub(crate) bytes: u32,
     /// In cluster time.
     pub(crate) expires_at: Option<NonZeroU64>,
@@ -28,7 +28,8 @@ pub(crate) struct Delivery {
     pub(crate) labels: Option<Arc<Labels>>,
 }
 
-/// What few deliveries have, and those of one subscription have in common.
+/// The subscription ids and shared filter of a delivery. Few deliveries have them, and deliveries of one subscription
+/// share one allocation.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Labels {
     pub(crate) subscription_ids: Vec<NonZeroU32>,
@@ -42,7 +43,7 @@ impl Labels {
     }
 }
 
-/// Gives labels a number, counting from 1.
+/// Assigns numbers to labels, starting at 1.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LabelList(Vec<Arc<Labels>>);
 
@@ -61,7 +62,7 @@ impl LabelList {
 }
 
 impl Delivery {
-    /// The message as it was published. Whoever keeps it gives it its number.
+    /// Creates a delivery with the QoS and RETAIN flag as published. The queue that stores it assigns its number.
     pub(crate) fn new(message: &Message, place: Place, now: ClusterTime) -> Delivery {
         let expires_at = message.properties.expiry_s.map(|seconds| now.plus_ms(u64::from(seconds) * 1000));
         Delivery {
@@ -81,13 +82,13 @@ impl Delivery {
         Delivery::new(&direct.message, place, now).with(direct.qos, direct.retain, labels)
     }
 
-    /// The same message as one session gets it; `None` at QoS 0, which enters no inbox.
+    /// Returns a copy with one session's delivery options; `None` for QoS 0, which is not stored in inboxes.
     pub(crate) fn with(&self, qos: QoS, retain: bool, labels: Option<Arc<Labels>>) -> Option<Delivery> {
         let exactly_once = qos == QoS::ExactlyOnce;
         (qos != QoS::AtMostOnce).then_some(Delivery { exactly_once, retain, labels, ..*self })
     }
 
-    /// What is left of a QoS 2 message once its PUBREC has come.
+    /// Creates the placeholder that remains of a QoS 2 message after its PUBREC.
     pub(crate) fn received(number: u64) -> Delivery {
         Delivery { number, exactly_once: true, ..Delivery::default() }
     }
@@ -100,7 +101,8 @@ impl Delivery {
         self.labels.as_ref()?.shared.as_ref()
     }
 
-    /// The client may hold its identifier, so it neither expires nor goes to anybody else.
+    /// Returns true for a QoS 2 message that may have been sent. The client may hold its packet id, so the message must
+    /// not expire or move to another member.
     pub(crate) fn must_stay(&self, sent: u64) -> bool {
         self.exactly_once && self.number < sent
     }

@@ -1,7 +1,7 @@
-//! The deliveries of a client that is away, in two to four bytes each. Only memory has this form.
+//! An in-memory encoding of an offline client's deliveries that takes two to four bytes each. It is never stored.
 //!
-//! A delivery begins with its ordinal, counted from 1. A 0 before that announces flags, which hold until the next such 0.
-//! The other numbers follow, most of them as the difference from a guess that the deliveries before allow.
+//! A delivery starts with its ordinal plus 1. A 0 before that introduces flags, which apply until the next such 0. The
+//! other numbers follow, most of them as the difference from a value predicted from the earlier deliveries.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -13,30 +13,30 @@ use super::delivery::{Delivery, LabelList, Labels};
 
 const EXACTLY_ONCE: u8 = 1;
 const RETAIN: u8 = 1 << 1;
-/// Its number is not the one behind the last.
+/// Set if the delivery's number does not directly follow the previous number.
 const SKIPS: u8 = 1 << 2;
 const EXPIRES: u8 = 1 << 3;
 const LABELLED: u8 = 1 << 4;
 const FLAG_BITS: u32 = 5;
-/// In the place of an ordinal.
+/// Written instead of an ordinal.
 const FLAGS_FOLLOW: u64 = 0;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dense {
     bits: Bits,
     trail: Trail,
-    /// Once a delivery expires, has labels or is removed.
+    /// Allocated once a delivery has an expiry or labels, or is removed.
     rare: Option<Box<Rare>>,
 }
 
-/// What the deliveries so far say of the next. Writer and reader follow it alike.
+/// Predicts the next delivery from the earlier ones. The writer and the reader update it identically.
 #[derive(Clone, Debug, Default)]
 struct Trail {
     count: u32,
     flags: u8,
     next_number: u64,
     index: u64,
-    /// From the last index but one: many publishers keep a pace.
+    /// The distance between the last two log indexes. Many publishers send at a steady rate.
     index_step: u32,
     bytes: u32,
     index_width: Width,
@@ -61,7 +61,7 @@ struct Head {
     expiries: Series,
 }
 
-/// Numbers of which each is the guess for the next.
+/// A series of numbers, each encoded as the difference from the previous one.
 #[derive(Clone, Debug, Default)]
 struct Series {
     last: u64,
@@ -77,7 +77,7 @@ impl Dense {
         self.rare.as_ref()?.head.as_deref()
     }
 
-    /// Takes constant time on average: the rest is packed again only once more was removed than is left.
+    /// Takes amortized constant time: the queue is re-encoded only after more than half of it has been removed.
     pub(crate) fn pop_front(&mut self) -> Option<Delivery> {
         let mut rest = self.iter();
         let first = rest.next()?;
@@ -91,7 +91,7 @@ impl Dense {
         Some(first)
     }
 
-    /// No delivery expires or has labels.
+    /// Returns true only if no delivery has an expiry or labels.
     pub(crate) fn is_plain(&self) -> bool {
         self.rare.is_none()
     }

@@ -1,4 +1,4 @@
-//! The messages that one session has lost to its full queue.
+//! Counts the messages that one session has dropped because its queue was full.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,13 +8,13 @@ pub(crate) struct Drops {
     pub(crate) report: DropReport,
 }
 
-/// Operators get one report for each overflow, however many messages it drops.
+/// Ensures that each overflow is reported to operators once, however many messages it drops.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DropReport {
     /// The next drop starts an overflow.
     #[default]
     Armed,
     Due,
-    /// Until the queue is empty again.
+    /// The overflow was reported. This state lasts until the queue is empty again.
     Done,
 }

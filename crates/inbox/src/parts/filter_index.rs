@@ -1,4 +1,4 @@
-//! The subscriptions of all inboxes by filter: who matches a topic, who is a member, and which routes follow from that.
+//! Indexes the subscriptions of all inboxes by filter, for topic matching, shared subscription membership and routes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use crate::query::Route;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FilterIndex {
     pub(crate) plain: SubscriptionTable<Slot, Options>,
-    /// Finds the whole filters of shared subscriptions.
+    /// Maps a topic to the full filters of the matching shared subscriptions.
     pub(crate) shared: SubscriptionTable<Arc<str>, ()>,
     pub(crate) users: BTreeMap<Arc<str>, Users>,
     pub(crate) subscriptions_away: u64,
-    /// Routes that changed, until somebody takes them.
+    /// Route changes that the state has not yet moved to its change window.
     pub(crate) changes: Vec<Route>,
 }
 
-/// What a match needs of a subscription.
+/// The subscription options that are needed to deliver a matching message.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Options {
     pub(crate) qos: QoS,
@@ -32,14 +32,14 @@ pub(crate) struct Options {
     pub(crate) labels: Option<Arc<Labels>>,
 }
 
-/// Those who have one filter.
+/// The subscribers of one filter.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Users {
     all: u32,
-    /// Those with QoS 1 or 2, and the connected ones among them.
+    /// The number of QoS 1 or 2 subscribers, and (next field) how many of them are connected.
     routed: u32,
     routed_connected: u32,
-    /// In the order of the nodes.
+    /// The number of offline subscribers per last node, sorted by node.
     pub(crate) away: Vec<(NodeId, u32)>,
     pub(crate) members: Option<Box<Members>>,
 }
@@ -50,7 +50,7 @@ pub(crate) struct Members {
     pub(crate) away: BTreeMap<Slot, Options>,
 }
 
-/// A subscription, and the last node of its client if that is away.
+/// A subscription, and the client's last node if the client is offline.
 pub(crate) type Listed<'a> = (&'a Subscribed, Option<NodeId>);
 
 impl FilterIndex {
@@ -59,14 +59,14 @@ impl FilterIndex {
         FilterIndex { plain, shared, ..FilterIndex::default() }
     }
 
-    /// Keeps the text of a filter once, however many have it.
+    /// Reuses the existing allocation of an equal filter string.
     pub(crate) fn intern(&self, filter: &mut Arc<str>) {
         if let Some((known, _)) = self.users.get_key_value(&**filter) {
             *filter = known.clone();
         }
     }
 
-    /// A subscription comes, changes or goes. A change is one step, so that its route is never seen to be missing.
+    /// Adds, changes or removes a subscription. A change is atomic, so the filter's route never disappears temporarily.
     pub(crate) fn replace(&mut self, slot: Slot, old: Option<Listed<'_>>, new: Option<Listed<'_>>) {
         let Some((Subscribed { filter, .. }, _)) = new.or(old) else { return };
         let shared = split_shared(filter).map(|(_, topics)| topics);

@@ -1,4 +1,4 @@
-//! The inbox of one session, and the slots that hold all of them.
+//! The inbox of one session, and the slot table that holds all inboxes of a group.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::subscribed::Subscribed;
 use crate::command::Attachment;
 use crate::outcome::UNREPORTED_MAX;
 
-/// Names an inbox within its group. Snapshots keep it, so outcomes may depend on the order of slots.
+/// Identifies an inbox within its group. Snapshots preserve slots, so outcomes may depend on slot order.
 pub(crate) type Slot = u32;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -22,19 +22,19 @@ pub(crate) struct Inbox {
     pub(crate) client_id: ClientId,
     pub(crate) login: Login,
     pub(crate) session: Epoch,
-    /// Of the last connection, like the node and the expiry.
+    /// The epoch, node and expiry interval are those of the last connection.
     pub(crate) epoch: Epoch,
     pub(crate) node: NodeId,
     pub(crate) expiry_s: u32,
     pub(crate) connection: Option<Box<Connection>>,
-    /// While the client is away: when the session ends.
+    /// When the session expires. Valid only while the client is offline.
     pub(crate) ends_at: ClusterTime,
-    /// While the client is away: when the session or a message expires next.
+    /// The next time that the session or one of its messages expires. Valid only while the client is offline.
     pub(crate) due_at: ClusterTime,
-    /// In the order of their filters.
+    /// Sorted by filter.
     pub(crate) subscriptions: Box<[Subscribed]>,
     pub(crate) queue: Queue,
-    /// Former connections may have sent the messages below this number.
+    /// Earlier connections may have sent the messages below this number.
     pub(crate) sent: u64,
     pub(crate) accepted: Accepted,
 }
@@ -46,15 +46,15 @@ pub(crate) struct Connection {
     /// When the reader last made progress, or had nothing to read.
     pub(crate) moved_at: ClusterTime,
     pub(crate) missed_events: u32,
-    /// While an import is awaited: what matched meanwhile, with the ids of the publishes.
+    /// While an import is pending, the messages that matched in the meantime, with their publish ids.
     pub(crate) set_aside: Option<Box<Backlog<u64>>>,
-    /// The last entry that is noted as a change for this connection.
+    /// The last entry that was recorded as a change for this connection.
     #[serde(skip)]
     pub(crate) woken_by: Option<LogIndex>,
 }
 
 impl Connection {
-    /// Whether this is the first change that the entry makes for it.
+    /// Records that the entry changed this connection's inbox. Returns true on the first call for each entry.
     pub(crate) fn wake(&mut self, index: LogIndex) -> bool {
         self.woken_by.replace(index) != Some(index)
     }
@@ -79,7 +79,7 @@ impl Inbox {
         }
     }
 
-    /// The node of the last connection, if the client is away.
+    /// Returns the node of the last connection if the client is offline.
     pub(crate) fn away_from(&self) -> Option<NodeId> {
         self.connection.is_none().then_some(self.node)
     }
@@ -92,19 +92,20 @@ impl Inbox {
         self.connection.as_ref()?.set_aside.as_deref()
     }
 
-    /// All that it holds. What is set aside comes last, as never sent.
+    /// Iterates over all deliveries. Those in the import buffer come last and are numbered as unsent.
     pub(crate) fn deliveries(&self) -> impl Iterator<Item = Delivery> {
         let set_aside = self.set_aside().into_iter().flat_map(|backlog| backlog.iter_from(0));
         self.queue.iter_from(0).chain(set_aside.map(|(one, _)| Delivery { number: u64::MAX, ..one.clone() }))
     }
 
-    /// Messages, and their bytes.
+    /// Returns the number of messages and their total bytes.
     pub(crate) fn filled(&self) -> (u64, u64) {
         let (messages, bytes) = self.set_aside().map_or((0, 0), |backlog| (backlog.len(), backlog.bytes()));
         (self.queue.len() + messages, self.queue.bytes() + bytes)
     }
 
-    /// How far may have been sent, if the connection never says. `by_count`: under the rules of format 7.
+    /// Returns the number below which messages may have been sent, for use when the connection has not reported it.
+    /// `by_count` selects the rules of format 7.
     pub(crate) fn sent_at_most(&self, by_count: bool) -> u64 {
         if self.connection.is_none() || self.set_aside().is_some() {
             return self.sent;
@@ -115,7 +116,7 @@ impl Inbox {
         self.sent.max(self.queue.next().min(self.queue.first().saturating_add(UNREPORTED_MAX)))
     }
 
-    /// Where the subscription is, or where it belongs.
+    /// Returns the subscription's index, or the index at which to insert it.
     pub(crate) fn position_of(&self, filter: &str) -> Result<usize, usize> {
         self.subscriptions.binary_search_by(|one| (*one.filter).cmp(filter))
     }
@@ -135,7 +136,7 @@ impl Inbox {
     }
 }
 
-/// A clone shares the inboxes, and only one that changes meanwhile is copied.
+/// The inboxes of a group. Clones share the inboxes and copy one only when it is modified.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Slots {
     inboxes: Vec<Option<Arc<Inbox>>>,
@@ -143,7 +144,7 @@ pub(crate) struct Slots {
 }
 
 impl Slots {
-    /// Free ones included.
+    /// Returns all slots, including free ones.
     pub(crate) fn all(&self) -> std::ops::Range<Slot> {
         0..self.inboxes.len() as Slot
     }

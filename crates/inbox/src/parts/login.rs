@@ -1,13 +1,14 @@
-//! Whose a session is: the username and the identity, as one row of bytes.
+//! The username and identity of a session's owner, stored in a single byte string.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// No UTF-8 has this byte, so the first one ends the username.
+/// This byte never occurs in UTF-8, so its first occurrence ends the username.
 const SEPARATOR: u8 = 0xff;
-/// So many lie in place, as those of a short client id do.
+/// Values up to this length are stored inline, like short client ids.
 const SHORT_BYTES_MAX: usize = 22;
 
-/// Stored as the username, then the identity. Not shared between sessions, since an identity has the client's address.
+/// Serialized as the username followed by the identity. Not shared between sessions, because an identity contains the
+/// client's address.
 #[derive(Clone, Debug)]
 pub(crate) enum Login {
     Short(u8, [u8; SHORT_BYTES_MAX]),

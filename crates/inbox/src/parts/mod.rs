@@ -1,4 +1,4 @@
-//! What the state is made of. No part knows the whole.
+//! The data structures that make up the state. None of them depends on the state as a whole.
 
 pub(crate) mod accepted;
 pub(crate) mod backlog;

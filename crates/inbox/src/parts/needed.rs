@@ -1,4 +1,5 @@
-//! Which messages of the log some inbox still needs. One with a single delivery takes a bit; only the others are counted.
+//! Tracks which messages in the log are still needed by an inbox. A message with a single delivery takes one bit; only
+//! messages with more deliveries have a reference count.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -12,13 +13,13 @@ use crate::query::Place;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Needed {
     blocks: Sorted<Block>,
-    /// Deliveries beyond the first.
+    /// The number of deliveries of a message beyond the first.
     further: BTreeMap<Place, u32>,
     deliveries: u64,
     bytes: u64,
 }
 
-/// 128 neighbours in one entry. The alignment of its bits would add 8 bytes of padding.
+/// Covers 128 consecutive messages of one entry. Packed because aligning the `u128` would add 8 bytes of padding.
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(8))]
 struct Block {
@@ -37,7 +38,7 @@ impl Needed {
         self.deliveries
     }
 
-    /// Each message counts once.
+    /// Returns the total size of the needed messages, counting each message once.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -45,7 +46,7 @@ impl Needed {
     pub(crate) fn hold(&mut self, delivery: &Delivery) {
         self.deliveries += 1;
         let Some(place) = delivery.place() else { return };
-        // The newest message on its way to many inboxes needs no search.
+        // Fast path without a search: the newest message is being fanned out to many inboxes.
         if let Some(mut last) = self.further.last_entry().filter(|last| *last.key() == place) {
             *last.get_mut() += 1;
             return;

@@ -1,7 +1,7 @@
-//! Deliveries as a snapshot stores them, in a few bytes each.
+//! The snapshot encoding of deliveries, which takes a few bytes each.
 //!
-//! A delivery is six numbers and two flags. Its first byte has the flags, and a bit for each number that differs from that
-//! of the delivery before. The differences follow as zigzag varints.
+//! A delivery consists of six numbers and two flags. Its first byte holds the flags and one bit for each number that
+//! differs from the previous delivery. The differences follow as zigzag varints.
 
 use std::num::NonZeroU64;
 
@@ -26,7 +26,7 @@ pub(crate) struct Packed {
 impl Packed {
     fn push(&mut self, delivery: &Delivery) {
         let numbers = [
-            // Stays the same while no number is missing.
+            // This value is constant while the message numbers are consecutive.
             delivery.number.wrapping_sub(self.len as u64),
             delivery.index.0,
             delivery.ordinal.into(),

@@ -1,4 +1,5 @@
-//! The unfinished messages of one session, by number. They are packed while the client is away, when they are seldom read.
+//! The unfinished messages of one session, ordered by number. They are compressed while the client is offline, because
+//! they are rarely read then.
 
 use std::collections::VecDeque;
 
@@ -8,9 +9,9 @@ use super::delivery::Delivery;
 use super::dense::Dense;
 use super::packed::Packed;
 
-/// An emptied queue keeps room for so many, so that a burst costs an idle session little.
+/// The capacity that an empty queue retains. It is small, so that an idle session holds little memory after a burst.
 const KEPT_CAPACITY: usize = 4;
-/// Numbers that differ by a multiple of this have the same packet identifier.
+/// Message numbers that differ by a multiple of this value have the same packet id.
 const PACKET_IDS: u64 = 65_535;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -58,14 +59,14 @@ impl Queue {
         }
     }
 
-    /// Those that expire or have labels. Most packed queues have none, and are not read.
+    /// Iterates over the deliveries that have an expiry or labels. Most packed queues have none and are not decoded.
     pub(crate) fn iter_rare(&self) -> impl Iterator<Item = Delivery> {
         let is_plain = matches!(&self.form, Form::Dense(dense) if dense.is_plain());
         let all = (!is_plain).then(|| self.iter_from(0)).into_iter().flatten();
         all.filter(|one| one.expires_at.is_some() || one.labels.is_some())
     }
 
-    /// The number of the message at this position; [`Self::next`] beyond the last.
+    /// Returns the number of the message at this position, or [`Self::next`] past the end.
     pub(crate) fn number_at(&self, position: usize) -> u64 {
         let number = match &self.form {
             Form::Open(open) => open.get(position).map(|one| one.number),
@@ -74,8 +75,8 @@ impl Queue {
         number.unwrap_or(self.next)
     }
 
-    /// Skips numbers whose packet identifier an old unacknowledged message still holds. A long queue repeats identifiers
-    /// anyway, and its reader waits for them.
+    /// Skips message numbers whose packet id is still used by an old unacknowledged message. A long queue is exempt: it
+    /// repeats packet ids anyway, and its reader waits until they are free.
     pub(crate) fn skip_held_packet_ids(&mut self) {
         while self.next >= PACKET_IDS && self.len() < PACKET_IDS / 2 && self.next - self.number_at(0) >= PACKET_IDS {
             let mut distances =
@@ -88,7 +89,7 @@ impl Queue {
         }
     }
 
-    /// Of an open queue: removes the oldest message from this number on.
+    /// Removes the oldest message with this number or a higher one. The queue must be unpacked.
     pub(crate) fn remove_first_from(&mut self, number: u64) -> Option<Delivery> {
         self.take(|open| open.remove(open.partition_point(|one| one.number < number)))
     }
@@ -104,7 +105,7 @@ impl Queue {
         self.take(|open| open.remove(open.iter().position(|one| !one.must_stay(sent))?))
     }
 
-    /// Appends under the next number.
+    /// Appends the delivery with the next number.
     pub(crate) fn push(&mut self, mut delivery: Delivery) {
         delivery.number = self.next;
         self.next = self.next.saturating_add(1);
@@ -129,17 +130,18 @@ impl Queue {
         }
     }
 
-    /// Of an open queue: takes out the first, if its number is lower.
+    /// Removes the first message if its number is below `number`. The queue must be unpacked.
     pub(crate) fn pop_below(&mut self, number: u64) -> Option<Delivery> {
         self.take(|open| open.pop_front_if(|first| first.number < number))
     }
 
-    /// Of an open queue.
+    /// The queue must be unpacked.
     pub(crate) fn remove(&mut self, number: u64) -> Option<Delivery> {
         self.take(|open| open.remove(open.binary_search_by_key(&number, |one| one.number).ok()?))
     }
 
-    /// Of an open queue: takes out a QoS 2 message, and leaves its number.
+    /// Replaces a QoS 2 message with a placeholder for its pending PUBREL, and returns the message. The queue must be
+    /// unpacked.
     pub(crate) fn receive(&mut self, number: u64) -> Option<Delivery> {
         self.take(|open| {
             let at = open.binary_search_by_key(&number, |one| one.number).ok()?;
@@ -158,7 +160,7 @@ impl Queue {
         Some(taken)
     }
 
-    /// Takes some out, and leaves the rest packed.
+    /// Removes the deliveries that match the predicate, and packs the rest.
     pub(crate) fn extract(&mut self, goes: impl FnMut(&Delivery) -> bool) -> Vec<Delivery> {
         let (taken, kept): (Vec<_>, Vec<_>) = self.iter_from(0).partition(goes);
         self.bytes = kept.iter().map(|one| u64::from(one.bytes)).sum();
@@ -167,7 +169,8 @@ impl Queue {
     }
 }
 
-/// The iterator of one form or the other. Unlike a chain of both it tells a reader how much room its page needs.
+/// An iterator over either queue representation. Unlike a chained iterator, it gives the size hint that readers use to
+/// allocate a page.
 enum Either<O, D> {
     Open(O),
     Dense(D),

@@ -1,4 +1,4 @@
-//! A map that remembers for a minute at least. It forgets a whole generation at once, so that no key needs a time.
+//! A map that retains entries for at least a minute. It evicts a whole generation at once, so keys need no timestamps.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,8 @@ impl<K: Ord, V> Default for Recent<K, V> {
 }
 
 impl<K: Ord + Clone, V: Ord + Copy> Recent<K, V> {
-    /// One generation at most, however long the group stood still: late batches come right after such a pause.
+    /// Evicts at most one generation, however long the group was stalled, because delayed batches arrive right after a
+    /// stall.
     pub(crate) fn age(&mut self, now: ClusterTime) {
         if now.since(self.young_since) >= GENERATION_MS {
             self.old = std::mem::take(&mut self.young);
@@ -33,7 +34,7 @@ impl<K: Ord + Clone, V: Ord + Copy> Recent<K, V> {
         self.young.get(key).or_else(|| self.old.get(key)).copied()
     }
 
-    /// Remembers the greater of this value and the known one, and returns it.
+    /// Stores and returns the maximum of `value` and the existing value.
     pub(crate) fn raise(&mut self, key: &K, value: V) -> V {
         if let Some(known) = self.young.get_mut(key) {
             *known = value.max(*known);

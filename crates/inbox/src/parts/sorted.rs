@@ -1,21 +1,21 @@
-//! A sorted list in chunks. Filled in order it has no unused room, where a B-tree leaves half of each node empty; and the
-//! caller compares, so an item need not hold its key.
+//! A sorted list stored in chunks. When filled in order it wastes no space, whereas a B-tree leaves each node half
+//! empty. The caller supplies the comparison, so an item need not contain its key.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
 
-/// A longer chunk is halved, since each change moves the items behind it.
+/// A chunk is split at this length, because each insert or removal shifts the items after it.
 const CHUNK_MAX: usize = 64;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Sorted<T> {
-    /// None is empty.
+    /// No chunk is empty.
     chunks: VecDeque<Vec<T>>,
     len: usize,
 }
 
-/// Where an item is or belongs, until the list changes. The default is the beginning.
+/// The position of an item or an insertion point, valid until the list changes. The default is the start.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Position {
     chunk: usize,
@@ -33,11 +33,11 @@ impl<T> Sorted<T> {
         self.len
     }
 
-    /// As [`slice::binary_search_by`].
+    /// Works like [`slice::binary_search_by`].
     pub(crate) fn search_by(&self, compare: impl Fn(&T) -> Ordering) -> Result<Position, Position> {
         let Some(last) = self.chunks.len().checked_sub(1) else { return Err(Position::default()) };
         let is_before = |chunk: &Vec<T>| chunk.last().is_some_and(|item| compare(item).is_lt());
-        // Most searches are for something new.
+        // Most searches are for recent items, so check the last chunk first.
         let is_in_last = self.chunks[last].first().is_some_and(|item| compare(item).is_le());
         let chunk = if is_in_last { last } else { self.chunks.partition_point(is_before).min(last) };
         let position = |item| Position { chunk, item };
@@ -75,7 +75,7 @@ impl<T> Sorted<T> {
     }
 }
 
-/// As a set.
+/// Set operations for items that are their own keys.
 impl<T: Ord> Sorted<T> {
     pub(crate) fn insert(&mut self, item: T) {
         if let Err(at) = self.search_by(|one| one.cmp(&item)) {
@@ -83,7 +83,7 @@ impl<T: Ord> Sorted<T> {
         }
     }
 
-    /// Whether it was there.
+    /// Returns true if the item was present.
     pub(crate) fn remove(&mut self, item: &T) -> bool {
         self.search_by(|one| one.cmp(item)).map(|at| self.remove_at(at)).is_ok()
     }

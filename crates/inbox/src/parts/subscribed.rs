@@ -1,4 +1,4 @@
-//! A subscription as its inbox keeps it.
+//! The form in which an inbox stores a subscription.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -19,11 +19,12 @@ pub(crate) struct Subscribed {
     pub(crate) copying: Option<Box<Copying>>,
 }
 
-/// Retained messages are still owed.
+/// The state of a subscription whose retained messages have not all been copied yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Copying {
     pub(crate) bookmark: RetainedBookmark,
-    /// Hashes of the topics that had a live retained message; `None` once they were too many.
+    /// Hashes of the topics on which a new retained message was published during the copy; `None` once there were too
+    /// many.
     pub(crate) crossed_out: Option<BTreeSet<u64>>,
 }
 

@@ -1,16 +1,16 @@
-//! The latest changes, each with its log entry, for those who follow the state.
+//! A bounded list of recent changes with their log indexes, for readers that follow the state incrementally.
 
 use std::collections::VecDeque;
 
 use rollcall_types::LogIndex;
 
-/// Whoever is further behind reads everything again.
+/// A reader that lags by more changes than this must read the full state again.
 const CHANGES_MAX: usize = 65_536;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Window<T> {
     changes: VecDeque<(LogIndex, T)>,
-    /// All changes behind this entry are kept.
+    /// The window contains all changes after this entry.
     begins_after: LogIndex,
 }
 
@@ -25,7 +25,7 @@ impl<T> Window<T> {
         Window { changes: VecDeque::new(), begins_after: index }
     }
 
-    /// Returns the change that made room.
+    /// Appends a change, and returns the oldest change if it was evicted.
     pub(crate) fn push(&mut self, index: LogIndex, change: T) -> Option<T> {
         let oldest = if self.changes.len() == CHANGES_MAX { self.pop() } else { None };
         self.changes.push_back((index, change));
@@ -38,12 +38,12 @@ impl<T> Window<T> {
         Some(oldest)
     }
 
-    /// The entry of the latest change.
+    /// Returns the log index of the latest change.
     pub(crate) fn last_index(&self) -> Option<LogIndex> {
         self.changes.back().map(|(index, _)| *index)
     }
 
-    /// `None` when some are not kept any more.
+    /// Returns the changes after an entry, or `None` if some of them have been evicted.
     pub(crate) fn after(&self, after: LogIndex) -> Option<impl Iterator<Item = &(LogIndex, T)>> {
         let first = self.changes.partition_point(|(index, _)| *index <= after);
         (after >= self.begins_after).then(|| self.changes.range(first..))

@@ -1,4 +1,4 @@
-//! Connections come and go, and sessions begin and end.
+//! Attaches and detaches connections, and creates and ends sessions.
 
 use rollcall_types::{ClientId, Epoch, Incarnation, NodeId, Owner};
 
@@ -11,7 +11,7 @@ use crate::parts::window::Window;
 use crate::state::InboxState;
 
 impl InboxState {
-    /// The node's incarnations that are over.
+    /// Returns the node's highest fenced incarnation.
     #[must_use]
     pub fn fenced_up_to(&self, node: NodeId) -> Option<Incarnation> {
         self.stored.fences.get(&node).copied()
@@ -97,7 +97,8 @@ impl InboxState {
         };
         let fenced: Vec<_> = self.attachments.values().filter_map(fenced).collect();
         let ended = fenced.into_iter().filter_map(|(slot, sent)| self.disconnect(slot, sent)).collect();
-        // The node may never come back. If it is there, it looks at all its inboxes once.
+        // Discard the node's change window, because the node may never return. If it is still running, it checks all
+        // its inboxes once.
         self.woken.insert(node, Window::beginning_after(self.stored.index));
         Outcome::Ended(ended)
     }
@@ -133,14 +134,14 @@ impl InboxState {
         slot
     }
 
-    /// Removes an inbox. One that awaited its import held no session.
+    /// Removes an inbox and returns its session. An inbox that was still waiting for an import has no session.
     pub(super) fn end(&mut self, slot: Slot) -> Option<EndedSession> {
         self.unwatch(slot);
         self.clients.remove(slot, &self.stored.inboxes);
         let inbox = self.stored.inboxes.remove(slot)?;
         self.stored.drops.remove(&slot);
         self.drops_to_report.remove(&slot);
-        // Or a late attach of an earlier connection would find nothing that refuses it.
+        // Remember the epoch, so that a late attach from an earlier connection is still rejected.
         self.stored.epochs.raise(&inbox.client_id, inbox.epoch);
         if let Some(connection) = &inbox.connection {
             self.attachments.remove(&connection.attachment);

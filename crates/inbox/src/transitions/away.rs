@@ -1,4 +1,4 @@
-//! While a client is away its session and its messages expire. A connected client passes over expired messages itself.
+//! Expires the sessions and messages of offline clients. For a connected client, the reader skips expired messages.
 
 use rollcall_types::ClusterTime;
 
@@ -7,7 +7,7 @@ use crate::parts::delivery::Delivery;
 use crate::parts::inbox::Slot;
 use crate::state::InboxState;
 
-/// Taking messages out packs the inbox anew, so those that expire within one such step go together.
+/// Expiry times are rounded up to this interval and processed together, because each removal re-encodes the inbox.
 const SWEEP_STEP_MS: u64 = 1000;
 
 pub(super) fn swept_at(delivery: &Delivery) -> Option<ClusterTime> {
@@ -15,7 +15,7 @@ pub(super) fn swept_at(delivery: &Delivery) -> Option<ClusterTime> {
 }
 
 impl InboxState {
-    /// When [`crate::Housekeeping::Expire`] has something to do.
+    /// Returns the next time at which [`crate::Housekeeping::Expire`] has work to do.
     #[must_use]
     pub fn next_expiry(&self) -> Option<ClusterTime> {
         self.due.iter().next().map(|(at, _)| *at)
@@ -37,7 +37,7 @@ impl InboxState {
         Outcome::Ended(ended)
     }
 
-    /// Takes messages from a client that is away, but for those that must stay.
+    /// Removes the matching messages from an offline client's inbox, except QoS 2 messages that may have been sent.
     pub(super) fn give_up(&mut self, slot: Slot, mut goes: impl FnMut(&Delivery) -> bool) -> Vec<Delivery> {
         self.unwatch(slot);
         let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return Vec::new() };
@@ -50,7 +50,7 @@ impl InboxState {
         taken
     }
 
-    /// If the client is away, lists what expires and what is stranded.
+    /// If the client is offline, adds its inbox to the expiry index and to the index of shared subscription backlogs.
     pub(crate) fn watch(&mut self, slot: Slot) {
         self.watch_no_later_than(slot, None);
     }
@@ -67,7 +67,7 @@ impl InboxState {
         self.due.insert((inbox.due_at, slot));
     }
 
-    /// Updates the list of stranded messages after one was removed from an inbox.
+    /// Updates the index of shared subscription backlogs after a message was removed from an inbox.
     pub(super) fn forget_stranded(&mut self, slot: Slot, removed: &Delivery) {
         let (Some(filter), Some(inbox)) = (removed.shared(), self.stored.inboxes.get(slot)) else { return };
         if let Some(slots) = self.stranded.get_mut(filter).filter(|slots| slots.contains(&slot))

@@ -1,4 +1,4 @@
-//! One message enters one inbox, or is dropped there.
+//! Appends one message to one inbox, or drops it if the inbox is full.
 
 use rollcall_types::{Message, QueuePolicy};
 
@@ -8,16 +8,16 @@ use crate::parts::delivery::Delivery;
 use crate::parts::inbox::{Inbox, Slot};
 use crate::state::InboxState;
 
-/// A subscriber is told when it has missed messages of these topics.
+/// A subscriber is notified when a message under this topic prefix is dropped.
 const EVENTS_ROOT: &str = "$events/";
 
-/// A message on its way into inboxes.
+/// A message that is being delivered to inboxes.
 #[derive(Clone, Copy)]
 pub(crate) struct Offer<'a> {
     pub(crate) message: &'a Message,
-    /// As in [`crate::Publish`].
+    /// See [`crate::Publish::id`].
     pub(crate) id: u64,
-    /// A will or event from a feed, which has no publisher that could be rejected.
+    /// True for a will or an event from a feed. Such a message has no publisher that could be rejected.
     pub(crate) is_from_feed: bool,
 }
 
@@ -55,7 +55,7 @@ impl InboxState {
         id != 0 && self.stored.imported.get(&(id, inbox.client_id.clone(), delivery.shared().cloned())).is_some()
     }
 
-    /// Whatever the limits say.
+    /// Appends without checking limits.
     pub(super) fn append(&mut self, slot: Slot, delivery: Delivery, id: u64) {
         let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return };
         self.needed.hold(&delivery);

@@ -1,4 +1,4 @@
-//! Sessions that were there before their inboxes: from a node's memory, or from a backup.
+//! Imports existing sessions into inboxes, from a node's memory or from a backup.
 
 use rollcall_types::Epoch;
 

@@ -1,5 +1,5 @@
-//! The rules of single operations and steps. One that returns no outcome is stale. One that is given a place has its first
-//! message there.
+//! Implements the individual operations and steps. A function returns `None` for a stale operation. A `place` argument
+//! is the log position of the operation's first message.
 
 mod attach;
 mod away;

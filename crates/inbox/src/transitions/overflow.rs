@@ -1,4 +1,4 @@
-//! What a full inbox does under each queue policy, and the record of its drops.
+//! Applies the queue policy to full inboxes, and records the dropped messages.
 
 use rollcall_types::{ClientId, QueuePolicy};
 
@@ -10,13 +10,13 @@ use crate::query::Overflow;
 use crate::state::InboxState;
 
 impl InboxState {
-    /// `None` while the group follows the rules of format 6, which drop the newest message.
+    /// Returns `None` while the group follows the rules of format 6, which drop the newest message.
     #[must_use]
     pub fn policy(&self) -> Option<QueuePolicy> {
         self.stored.policy
     }
 
-    /// Up to `max` sessions whose overflow is not reported yet.
+    /// Returns up to `max` sessions whose overflow has not been reported yet.
     #[must_use]
     pub fn overflows(&self, max: usize) -> Vec<Overflow> {
         let overflow = |slot: &Slot| {
@@ -34,7 +34,8 @@ impl InboxState {
         }
     }
 
-    /// Under `reject` the publisher's node checks for space first. What was in flight when the queue filled up is accepted.
+    /// Returns true if the message may enter a full queue. Under `reject`, the publisher's node checks for space first,
+    /// so messages that were in flight when the queue filled up are accepted.
     pub(super) fn may_exceed_limits(&self, offer: Offer<'_>) -> bool {
         self.stored.policy == Some(QueuePolicy::Reject)
             && !offer.is_from_feed
@@ -42,12 +43,14 @@ impl InboxState {
             && self.group_bytes() / 2 < self.group_bytes_max()
     }
 
-    /// Drops old messages until the new one fits or replaces them. A queue above its limit does not shrink to the limit at once.
+    /// Drops old messages until the new one fits or enough bytes are freed to replace them. A queue above its limit
+    /// therefore does not shrink to the limit at once.
     pub(super) fn drop_oldest_for(&mut self, slot: Slot, new: &Delivery) -> bool {
         let inbox = self.stored.inboxes.get(slot).filter(|inbox| inbox.set_aside().is_none());
         let Some(inbox) = inbox.filter(|_| self.group_has_room(new)) else { return false };
         let (sent, bytes_before) = (inbox.sent_at_most(true), inbox.queue.bytes());
-        // A connection may hold the messages below `sent` already, and would deliver them although they count as dropped.
+        // Prefer messages from `sent` on. The connection may already have read earlier ones, and would deliver them
+        // although they count as dropped.
         let remove_one = |inbox: &mut Inbox| {
             let unread = inbox.connection.is_some().then(|| inbox.queue.remove_first_from(sent)).flatten();
             unread.or_else(|| inbox.queue.remove_oldest(sent))
@@ -89,7 +92,7 @@ impl InboxState {
         }
     }
 
-    /// The queue is empty, so its next drop is reported again.
+    /// Re-enables overflow reporting after the queue has become empty.
     pub(super) fn end_overflow(&mut self, slot: Slot) {
         if let Some(drops) = self.stored.drops.get_mut(&slot).filter(|drops| drops.report == DropReport::Done) {
             drops.report = DropReport::Armed;

@@ -1,4 +1,4 @@
-//! Readers say how far they have come.
+//! Applies the progress reports of connections, and removes the finished messages.
 
 use crate::command::Progress;
 use crate::outcome::Outcome;
@@ -13,7 +13,7 @@ impl InboxState {
         if self.stored.policy.is_some() { Outcome::ReportedByCount(former) } else { Outcome::Reported(former) }
     }
 
-    /// Applies one line; `None` for a former attachment.
+    /// Applies one report. Returns `None` if its attachment is outdated.
     pub(super) fn advance(&mut self, line: &Progress) -> Option<Slot> {
         let slot = *self.attachments.get(&line.attachment)?;
         let inbox = self.stored.inboxes.get_mut(slot)?;

@@ -1,4 +1,4 @@
-//! A message comes: whether it counts, and which inboxes it is for.
+//! Checks that a published message is not stale, and fans it out to the matching inboxes.
 
 use std::num::NonZeroU16;
 
@@ -13,7 +13,7 @@ use crate::parts::inbox::Slot;
 use crate::query::Place;
 use crate::state::InboxState;
 
-/// Room for more matches is given back after the message.
+/// The match buffer shrinks to this capacity after each message.
 const MATCHES_KEPT: usize = 1024;
 
 impl InboxState {
@@ -71,7 +71,8 @@ impl InboxState {
         Some(Outcome::Queued(queued))
     }
 
-    /// For a message that its proposer will not offer anywhere else.
+    /// Fans out a message that its proposer will not retry elsewhere. If no member of a shared subscription accepts the
+    /// message, it becomes an orphan or is subject to the queue policy.
     pub(super) fn fan_out_or_orphan(&mut self, publish: &Publish, place: Place, is_from_feed: bool) -> Queued {
         let message = &publish.message;
         let mut queued = self.fan_out(publish, place, is_from_feed);
@@ -129,7 +130,8 @@ impl InboxState {
         queued
     }
 
-    /// Each inbox once, with its matching subscriptions merged. Nothing in it depends on the order of the table.
+    /// Collects each matching inbox once, with the options of its matching subscriptions merged. The result does not
+    /// depend on the table's iteration order.
     fn find_matches(&self, publish: &Publish, matches: &mut Vec<(Slot, Options)>) {
         let is_publisher = |slot: Slot| {
             let both = publish.publisher.as_ref().zip(self.stored.inboxes.get(slot));
@@ -139,7 +141,7 @@ impl InboxState {
             if !(options.no_local && is_publisher(*slot)) {
                 matches.push((*slot, options.clone()));
             } else if options.is_copying {
-                // At QoS 0 it delivers nothing, and still crosses out.
+                // The default QoS 0 delivers nothing, but the match still marks the retained topic as superseded.
                 matches.push((*slot, Options { is_copying: true, ..Options::default() }));
             }
         });

@@ -1,4 +1,5 @@
-//! Retained messages are copied for a new subscription, and no copy comes behind a newer value of its topic.
+//! Copies retained messages into the inbox of a new subscription. A copy is never queued after a newer message on its
+//! topic.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::parts::inbox::Slot;
 use crate::query::Place;
 use crate::state::InboxState;
 
-/// Topics crossed out for one subscription, and for all. One that passes either bound gets no further copies.
+/// Limits on the number of superseded topics, per subscription and (next constant) per group. A subscription that
+/// exceeds either limit receives no more retained messages from the copy.
 const CROSSED_OUT_MAX: usize = 65_536;
 const CROSSED_OUT_OF_GROUP_MAX: usize = 1 << 20;
 

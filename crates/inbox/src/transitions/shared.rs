@@ -1,4 +1,5 @@
-//! Shared subscriptions: which member gets a message, and the orphans that need another.
+//! Chooses the member of a shared subscription that receives a message, and manages orphans: messages that need another
+//! member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,19 +13,20 @@ use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
 use crate::state::InboxState;
 
-/// Further orphans are dropped.
+/// Orphans beyond this limit are dropped.
 const ORPHANS_MAX: u64 = 65_536;
-/// Members give up messages only while there are fewer orphans. The rest is safe where it is, and follows later.
+/// Messages are taken from offline members only while there are fewer orphans than this. The rest stay in their inboxes
+/// and are reassigned later.
 const REASSIGNED_MAX: u64 = ORPHANS_MAX / 4;
 
 impl InboxState {
-    /// Whether messages wait for another member.
+    /// Returns true if any messages are waiting for another member.
     #[must_use]
     pub fn has_orphans(&self) -> bool {
         self.stored.orphans.len() > 0
     }
 
-    /// Shared subscriptions for which [`crate::Housekeeping::Reassign`] has something to do.
+    /// Returns the shared subscriptions for which [`crate::Housekeeping::Reassign`] has work to do.
     #[must_use]
     pub fn stranded(&self) -> Vec<Arc<str>> {
         if self.stored.orphans.len() < REASSIGNED_MAX { self.stranded.keys().cloned().collect() } else { Vec::new() }
@@ -34,7 +36,8 @@ impl InboxState {
         let among = |members: &BTreeMap<Slot, Options>, takes: &dyn Fn(&Inbox) -> bool| {
             let takes = |(slot, options): &(&Slot, &Options)| self.member(**slot, options).is_some_and(takes);
             let chosen = match choice {
-                // Rendezvous hashing: when a member comes or goes, only what it gets or got moves.
+                // Rendezvous hashing: when a member joins or leaves, only the hashes that map to that member are
+                // remapped.
                 Choice::ByHash(hash) => members.iter().filter(takes).max_by_key(|(slot, _)| {
                     let inbox = self.stored.inboxes.get(**slot);
                     inbox.map(|inbox| xxh3_64_with_seed(inbox.client_id.as_str().as_bytes(), hash))
@@ -62,7 +65,7 @@ impl InboxState {
         Some((slot, options))
     }
 
-    /// The inbox of a member that takes messages of QoS 1 and 2.
+    /// Returns the member's inbox if its session is unexpired and its subscription has QoS 1 or 2.
     pub(crate) fn member(&self, slot: Slot, options: &Options) -> Option<&Inbox> {
         let inbox = self.stored.inboxes.get(slot)?;
         (options.qos != QoS::AtMostOnce && !inbox.has_expired(self.stored.time)).then_some(inbox)

@@ -1,4 +1,4 @@
-//! Subscriptions come and go. The messages that one has brought stay.
+//! Adds and removes subscriptions. Messages that a removed subscription has already queued stay in the inbox.
 
 use rollcall_types::{ClientId, Epoch};
 
@@ -28,7 +28,8 @@ impl InboxState {
                 }
             }
         }
-        // Where the routes were there already, SUBACK need not wait for anybody to hear of this entry.
+        // Return the index of the last route change. If the routes already existed, SUBACK need not wait for this entry
+        // to reach other nodes.
         self.note_route_changes();
         Some(Outcome::Subscribed(self.stored.routes_changed_at))
     }

@@ -1,4 +1,4 @@
-//! Messages go from one log into another exactly once: the entry that holds them moves the bookmark.
+//! Ingests messages from another log exactly once: the entry that contains the messages also advances the offset.
 
 use rollcall_types::{Epoch, FeedPosition, InboxGroup, PartitionId};
 
@@ -8,13 +8,13 @@ use crate::query::Place;
 use crate::state::InboxState;
 
 impl InboxState {
-    /// How far a partition's feed is taken.
+    /// Returns how far a partition's feed has been ingested.
     #[must_use]
     pub fn bookmark(&self, partition: PartitionId) -> Option<FeedPosition> {
         self.stored.feed_bookmarks.get(&partition).copied()
     }
 
-    /// Bytes that wait for each other group; only those for which something waits.
+    /// Returns the queued bytes for each target group that has messages waiting to be relayed.
     #[must_use]
     pub fn to_relay(&self) -> Vec<(InboxGroup, u64)> {
         self.stored

@@ -1,8 +1,8 @@
-//! Messages of shared subscriptions change members without loss or duplicates.
+//! Moves messages of shared subscriptions between members without loss or duplicates.
 //!
-//! A message is always in exactly one place: an inbox, the parked messages of its filter, or a relay. One entry moves it into
-//! a relay, and the target group takes it from there exactly once. The leader moves only what the target has capacity for, so
-//! a backlog stays where it is until a member can take it.
+//! A message is always in exactly one location: an inbox, the parked messages of its filter, or a relay queue. One
+//! entry moves it into a relay queue, and the target group ingests it from there exactly once. The leader moves only as
+//! much as the target has capacity for, so a backlog stays where it is until a member can accept it.
 
 use std::sync::Arc;
 
@@ -12,19 +12,19 @@ use crate::parts::inbox::Slot;
 use crate::query::{MemberCapacity, SharedBacklog};
 use crate::state::InboxState;
 
-/// New messages are parked only while their filter has fewer. Those that come from an inbox are always parked.
+/// A new message is parked only while its filter has fewer parked messages than this. Messages from an inbox are always
+/// parked.
 const PARKED_MAX: u64 = 16_384;
-/// The largest transfer.
 const TRANSFER_MAX: Capacity = Capacity { messages: 4096, bytes: 16 << 20 };
 
 impl Capacity {
-    /// Whether no message fits.
+    /// Returns true if no message fits.
     #[must_use]
     pub fn is_empty(self) -> bool {
         self.messages == 0 || self.bytes == 0
     }
 
-    /// Bounded by the largest transfer.
+    /// Adds two capacities, capped at `TRANSFER_MAX`.
     fn plus(self, other: Capacity) -> Capacity {
         if other.is_empty() {
             return self;
@@ -35,7 +35,7 @@ impl Capacity {
         }
     }
 
-    /// Subtracts a message; false if there is no space left.
+    /// Subtracts a message. Returns false if there is no space left.
     fn take(&mut self, delivery: &Delivery) -> bool {
         let fits = !self.is_empty();
         if fits {
@@ -46,7 +46,7 @@ impl Capacity {
 }
 
 impl InboxState {
-    /// The shared subscriptions for which a [`Transfer`] has messages.
+    /// Returns the shared subscriptions that have messages for a [`Transfer`] to move.
     #[must_use]
     pub fn shared_backlogs(&self) -> Vec<SharedBacklog> {
         let parked = self.stored.parked.keys().map(|filter| SharedBacklog { filter: filter.clone(), has_parked: true });
@@ -111,7 +111,7 @@ impl InboxState {
         }
     }
 
-    /// Takes over what format 6 left.
+    /// Converts the orphans left by format 6 into parked messages.
     pub(super) fn park_orphans(&mut self) {
         let mut orphans = Vec::new();
         self.stored.orphans.remove_below(u64::MAX, |one| orphans.push(one.clone()));

@@ -1,7 +1,7 @@
-//! The writing side of a link: takes all frames that wait and makes one batch of them, without waiting for more.
+//! The write side of a link: combines the queued frames into a batch without waiting for more to arrive.
 //!
-//! Bulk frames, the messages of inbox groups above all, take turns with the rest: a heartbeat or a claim waits here for one batch of
-//! them, however many came before it.
+//! Bulk frames (mainly inbox group traffic) alternate with other frames. A heartbeat or a claim therefore waits for at
+//! most one batch of bulk frames, regardless of how many were queued before it.
 
 use crate::{
     limits::{BATCH_BYTES, BATCH_FRAMES_MAX, BULK_BYTES},
@@ -21,17 +21,17 @@ use std::{
 use tokio::sync::mpsc;
 use tonic::Status;
 
-/// Payload bytes that wait for a writer.
+/// The number of payload bytes in a link's send queue.
 pub(crate) type Backlog = Arc<AtomicUsize>;
 
-/// Frames in, batches out. Ends when all senders are gone and nothing waits.
+/// Groups queued frames into batches. Ends when all senders are dropped and the queue is empty.
 pub(crate) struct Batches {
     queue: mpsc::Receiver<Frame>,
-    /// Taken from the queue, more than one batch holds.
+    /// Frames that were read from the queue but did not fit into the previous batch.
     held: Vec<Frame>,
-    /// The tasks that run beside this one have had their turn since the queue was last empty.
+    /// True if the writer has already yielded once so that other tasks can queue more frames.
     gathered: bool,
-    /// The last batch had a bulk frame.
+    /// True if the previous batch contained a bulk frame.
     sent_bulk: bool,
     backlog: Backlog,
     metrics: Arc<Metrics>,
@@ -50,7 +50,7 @@ impl Batches {
                     return Poll::Ready(None);
                 }
             } else {
-                // Woken by the first frame, right behind whoever sent it: others are about to send, too.
+                // The first frame wakes this task immediately. Yield once so that other senders can add to the batch.
                 self.gathered = true;
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -80,7 +80,8 @@ impl Batches {
     }
 }
 
-/// Whether others may pass this frame. The calls in a lane of an inbox group all are such, so they keep their order.
+/// Returns true if other frames may overtake this one. All ordered (lane) calls of an inbox group are bulk frames, so
+/// they stay in order.
 fn is_bulk(frame: &Frame) -> bool {
     let is_large = payload_bytes(frame) > BULK_BYTES;
     let Some(frame::Body::Request(request)) = &frame.body else { return is_large };
@@ -88,7 +89,7 @@ fn is_bulk(frame: &Frame) -> bool {
     GroupId(request.group).as_inboxes().is_some() && (is_large || lane != 0)
 }
 
-/// Bytes of a frame that count against the bounds.
+/// Returns the size of a frame as counted against the batch and queue limits.
 pub(crate) fn payload_bytes(frame: &Frame) -> usize {
     match &frame.body {
         Some(frame::Body::Request(request)) => request.payload.len(),
@@ -105,7 +106,7 @@ pub(crate) fn payload_bytes(frame: &Frame) -> usize {
     }
 }
 
-/// The calls of a link that this node dialled.
+/// The stream of frame batches that this node writes to a link.
 pub(crate) struct RequestBatches(pub(crate) Batches);
 
 impl Stream for RequestBatches {
@@ -116,7 +117,7 @@ impl Stream for RequestBatches {
     }
 }
 
-/// The answers on a link that a peer dialled, and at the end the reason why it ended.
+/// The stream of response batches on an inbound link, followed by the reason why the link closed.
 pub(crate) struct ReplyBatches {
     batches: Batches,
     ending: Arc<OnceLock<Status>>,

@@ -1,7 +1,7 @@
-//! The answering side of one link: hands calls to the handler, in order within a lane, and their answers to the writer.
+//! The server side of a link: passes calls to the handler, in order within each lane, and queues the responses.
 //!
-//! Handlers end with their link: a peer that dials again starts with none of its old calls still under way here, so
-//! that the order within a lane holds across links.
+//! Handlers are cancelled when their link closes. A peer that reconnects therefore has no earlier calls in flight,
+//! which preserves the order within a lane across links.
 
 use crate::{
     limits::{
@@ -28,24 +28,24 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Status, Streaming};
 use tracing::{Instrument as _, Span};
 
-/// One link on which a peer calls.
+/// A link on which this node receives a peer's calls.
 pub(crate) struct Inbound {
     from: NodeId,
     links: Arc<Links>,
     replies: mpsc::Sender<Frame>,
     ending: Arc<OnceLock<Status>>,
     tasks: JoinSet<()>,
-    /// By the node whose call it is, and its lane.
+    /// The call queues, keyed by originating node and lane number.
     lanes: HashMap<(NodeId, u32), mpsc::Sender<Job>>,
     passing: Passing,
 }
 
-/// One call to handle.
+/// A received call that waits for the handler.
 struct Job {
     number: u64,
     call: PeerCall,
     until: Instant,
-    /// Of a call within a trace.
+    /// The tracing span, if the call is part of a trace.
     span: Span,
 }
 
@@ -67,7 +67,7 @@ impl Inbound {
         }
     }
 
-    /// Serves the link until either side ends it, or its connection has ended.
+    /// Serves calls until either side closes the link or the connection ends.
     pub(crate) async fn serve(
         mut self,
         stream: Streaming<FrameBatch>,
@@ -77,12 +77,13 @@ impl Inbound {
         let (place, former) = self.links.inbound.take((self.from, dialled_by), connection_ended);
         let _gone: DropGuard = place.gone.clone().drop_guard();
         if let Some(former) = former {
-            // Its handlers end in moments; should one not, the peer's calls must not wait for ever.
+            // The previous link's handlers normally stop at once. The timeout keeps a stuck one from blocking the new
+            // link.
             let _ = tokio::time::timeout(PREDECESSOR_WAIT, former.gone.cancelled()).await;
         }
-        tracing::debug!(peer = %self.from, node = %self.links.local.name, "a peer's link is up");
+        tracing::debug!(peer = %self.from, node = %self.links.local.name, "inbound link opened");
         let reason = self.read(stream, &place.stop).await;
-        tracing::debug!(peer = %self.from, why = reason.message(), "a peer's link has ended");
+        tracing::debug!(peer = %self.from, why = reason.message(), "inbound link closed");
         let _ = self.ending.set(reason);
         self.tasks.shutdown().await;
         self.links.inbound.leave((self.from, dialled_by), place.serial);
@@ -93,10 +94,10 @@ impl Inbound {
         loop {
             let batch = tokio::select! {
                 biased;
-                () = &mut stopped => return Status::unavailable("this node has ended the link"),
+                () = &mut stopped => return Status::unavailable("this node closed the link"),
                 message = stream.message() => match message {
                     Ok(Some(batch)) => batch,
-                    Ok(None) => return Status::ok("the caller has ended the link"),
+                    Ok(None) => return Status::ok("the caller closed the link"),
                     Err(status) => return status,
                 },
             };
@@ -104,26 +105,26 @@ impl Inbound {
                 return Status::failed_precondition(version_refusal(batch.version));
             }
             if !self.reap() {
-                return Status::internal("a handler of this node has failed");
+                return Status::internal("a call handler on this node panicked");
             }
             let now = Instant::now();
             self.links.local.metrics.received.increment(batch.frames.len() as u64);
             for frame in batch.frames {
                 let Some(frame::Body::Request(request)) = frame.body else {
-                    return Status::invalid_argument("the caller sent something else than a request");
+                    return Status::invalid_argument("the caller sent a frame that is not a request");
                 };
                 self.accept(frame.call, request, now);
             }
         }
     }
 
-    /// Forgets handlers that have ended. `false` when one has panicked: its lane would stand still.
+    /// Removes finished handler tasks. Returns false if one panicked, because its lane would then be stuck.
     fn reap(&mut self) -> bool {
         while let Some(ended) = self.tasks.try_join_next() {
             if let Err(error) = ended
                 && error.is_panic()
             {
-                tracing::error!(peer = %self.from, %error, "a handler of a peer's call has panicked");
+                tracing::error!(peer = %self.from, %error, "the handler of a peer call panicked");
                 return false;
             }
         }
@@ -142,7 +143,7 @@ impl Inbound {
         }
     }
 
-    /// Takes a call for this node's handler.
+    /// Dispatches a call to this node's handler, or queues it in its lane.
     fn take(&mut self, number: u64, from: NodeId, request: Request, now: Instant) {
         let Request { kind, group, lane, deadline_ms, payload, relayed: _, traceparent } = request;
         let until = now + Duration::from_millis(u64::from(deadline_ms));
@@ -167,11 +168,11 @@ impl Inbound {
         let full = self.lanes.get(&lane).is_none_or(|jobs| jobs.try_send(job).is_err());
         if full {
             self.links.local.metrics.lanes_full.increment(1);
-            self.refuse(number, "too many calls wait in the lane");
+            self.refuse(number, "the lane's call queue is full");
         }
     }
 
-    /// Passes a call on to the node it is for, as the relay of both.
+    /// Relays a call to its target node.
     fn pass_on(&mut self, number: u64, request: Request, now: Instant) {
         let until = now + Duration::from_millis(u64::from(request.deadline_ms));
         if self.is_full() {
@@ -189,7 +190,7 @@ impl Inbound {
         }
     }
 
-    /// Whether as many calls without a lane are being handled as may be.
+    /// Returns true, and counts the event, if the limit of concurrent unordered calls is reached.
     fn is_full(&self) -> bool {
         let full = self.tasks.len() - self.lanes.len() >= IN_FLIGHT_PER_LINK_MAX;
         if full {
@@ -207,7 +208,7 @@ impl Inbound {
         let (handler, replies) = (Arc::clone(&self.links.local.handler), self.replies.clone());
         self.tasks.spawn(async move {
             while let Some(job) = jobs.recv().await {
-                // Nobody waits any more for what is late: not handling it keeps the lane moving.
+                // Skip calls whose deadline has passed. The caller has given up, and they would delay the lane.
                 if job.until > Instant::now() {
                     answer(&*handler, &replies, job).await;
                 }
@@ -222,7 +223,7 @@ impl Inbound {
     }
 
     fn reply(&self, number: u64, result: reply::Result) {
-        // Without room for the answer the caller learns nothing, which is allowed: it finds its deadline.
+        // If the response queue is full, the response is dropped and the caller times out.
         if self.replies.try_send(reply_frame(number, result)).is_err() {
             self.links.local.metrics.replies_full.increment(1);
         }
@@ -236,8 +237,8 @@ async fn answer(handler: &dyn PeerHandler, replies: &mpsc::Sender<Frame>, job: J
     let handled = async {
         let result = match handler.handle(call).await {
             Ok(payload) if payload.len() > PAYLOAD_BYTES_MAX => {
-                // It was handled, so that a refusal would be a lie: the caller finds its deadline.
-                tracing::error!(kind, bytes = payload.len(), "an answer is too large to send");
+                // A rejection would wrongly imply that the call had no effect, so let the caller time out.
+                tracing::error!(kind, bytes = payload.len(), "a response is too large to send");
                 return;
             }
             Ok(payload) => reply::Result::Payload(payload),

@@ -1,4 +1,4 @@
-//! Which link each peer calls on. A newer one takes the place of the one before.
+//! Tracks the current inbound link of each peer. A new link replaces the previous one.
 
 use parking_lot::Mutex;
 use rollcall_types::NodeId;
@@ -8,33 +8,33 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Whose connection a link is on.
+/// The side that opened a link's underlying connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum DialledBy {
     Peer,
     ThisNode,
 }
 
-/// The links on which peers call: one for each and each way of dialling, the newest.
+/// The newest inbound link for each peer and connection direction.
 #[derive(Default)]
 pub(crate) struct InboundLinks {
     newest: Mutex<HashMap<(NodeId, DialledBy), Place>>,
     accepted: AtomicU64,
 }
 
-/// The ends of one link's life as others see it.
+/// A handle for stopping an inbound link and waiting until it has stopped.
 #[derive(Clone)]
 pub(crate) struct Place {
     /// Distinguishes this link from others of the same peer.
     pub(crate) serial: u64,
-    /// Asks it to end.
+    /// Cancelling this token closes the link.
     pub(crate) stop: CancellationToken,
-    /// Set when all its handlers have ended.
+    /// Cancelled after all of the link's handlers have stopped.
     pub(crate) gone: CancellationToken,
 }
 
 impl InboundLinks {
-    /// Takes the peer's place; the link that had it is told to end.
+    /// Registers a new link and cancels the peer's previous one. Returns the handles of both.
     pub(crate) fn take(&self, from: (NodeId, DialledBy), ended: &CancellationToken) -> (Place, Option<Place>) {
         let serial = self.accepted.fetch_add(1, Ordering::Relaxed);
         let place = Place { serial, stop: ended.child_token(), gone: CancellationToken::new() };
@@ -45,7 +45,7 @@ impl InboundLinks {
         (place, former)
     }
 
-    /// Gives the peer's place up, unless a newer link has taken it.
+    /// Removes the link, unless a newer link has replaced it.
     pub(crate) fn leave(&self, from: (NodeId, DialledBy), serial: u64) {
         let mut newest = self.newest.lock();
         if newest.get(&from).is_some_and(|place| place.serial == serial) {
@@ -53,7 +53,6 @@ impl InboundLinks {
         }
     }
 
-    /// Ends them all.
     pub(crate) fn end_all(&self) {
         for (_, place) in self.newest.lock().drain() {
             place.stop.cancel();

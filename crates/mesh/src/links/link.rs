@@ -1,4 +1,4 @@
-//! The calling side of one link: numbers the calls, bounds what waits, and gives each its answer or its failure.
+//! The client side of a link: numbers the calls, limits the queue, and matches responses to calls.
 
 use crate::{
     limits::{CALL_DEADLINE_MAX, PAYLOAD_BYTES_MAX, QUEUE_BYTES_MAX},
@@ -23,27 +23,27 @@ use tonic::Streaming;
 
 type Outcome = Result<Bytes, CallError>;
 
-/// One link for the calls of this node.
+/// A link on which this node sends calls to a peer.
 pub(crate) struct Link {
     queue: mpsc::Sender<Frame>,
     backlog: Backlog,
     waiting: Mutex<Waiting>,
     waiting_max: usize,
-    /// When the peer last answered something; at first, when the link began.
+    /// The time of the peer's last response, or the link's creation time if there was none.
     heard: Mutex<Instant>,
     metrics: Arc<Metrics>,
 }
 
-/// The calls without an answer.
+/// The calls on a link that have not received a response yet.
 struct Waiting {
     next: u64,
     calls: HashMap<u64, oneshot::Sender<Outcome>>,
-    /// Why there will be no more answers.
+    /// Set when the link closes.
     ended: Option<String>,
 }
 
 impl Link {
-    /// A link with room for so many calls, and the stream its frames leave by.
+    /// Creates a link that allows `waiting_max` pending calls, and the stream of its outgoing batches.
     pub(crate) fn new(waiting_max: usize, metrics: Arc<Metrics>) -> (Arc<Self>, RequestBatches) {
         let (queue, receiver) = mpsc::channel(waiting_max);
         let backlog = Backlog::default();
@@ -53,22 +53,22 @@ impl Link {
         (Arc::new(Link { queue, backlog, waiting, waiting_max, heard, metrics }), batches)
     }
 
-    /// When the peer last answered something.
+    /// Returns the time of the peer's last response.
     pub(crate) fn heard(&self) -> Instant {
         *self.heard.lock()
     }
 
-    /// Whether the peer has answered nothing for so long, asked or not.
+    /// Returns true if no response has arrived for the given time, whether or not calls were sent.
     pub(crate) fn is_silent_for(&self, long: Duration) -> bool {
         self.heard().elapsed() >= long
     }
 
-    /// Hands a call to the writer. Never waits.
+    /// Queues a call for sending. Never waits.
     pub(crate) fn begin(self: &Arc<Self>, mut request: Request, deadline: Duration) -> Result<Answer, CallError> {
         let bytes = request.payload.len();
         if bytes > PAYLOAD_BYTES_MAX {
             return Err(CallError::Refused(format!(
-                "{bytes} bytes are more than a call carries ({PAYLOAD_BYTES_MAX})"
+                "the payload of {bytes} bytes exceeds the limit for a call ({PAYLOAD_BYTES_MAX})"
             )));
         }
         let deadline = deadline.min(CALL_DEADLINE_MAX);
@@ -97,13 +97,13 @@ impl Link {
         let call = waiting.next;
         waiting.next += 1;
         waiting.calls.insert(call, sender);
-        // Still under the lock: calls leave in the order of their numbers.
+        // Send while holding the lock, so that calls are queued in the order of their numbers.
         room.send(Frame { call, body: Some(frame::Body::Request(request)) });
         drop(waiting);
         Ok(Answer { link: Arc::clone(self), call, receiver, until, deadline, settled: false })
     }
 
-    /// Gives the answers of a batch to those who wait. An error is the reason to end the link.
+    /// Completes the pending calls with the responses in a batch. On error, the caller must close the link.
     pub(crate) fn receive(&self, batch: FrameBatch) -> Result<(), String> {
         *self.heard.lock() = Instant::now();
         let mut answered = Vec::with_capacity(batch.frames.len());
@@ -111,16 +111,16 @@ impl Link {
             let mut waiting = self.waiting.lock();
             for frame in batch.frames {
                 let Some(frame::Body::Reply(answer)) = frame.body else {
-                    return Err("the peer sent something else than an answer".to_owned());
+                    return Err("the peer sent a frame that is not a response".to_owned());
                 };
                 let outcome = match answer.result {
                     Some(reply::Result::Payload(payload)) => Ok(payload),
                     Some(reply::Result::Refused(sentence)) => Err(CallError::Refused(sentence)),
                     Some(reply::Result::NotPassedOn(sentence)) => Err(CallError::Unreachable(sentence)),
                     Some(reply::Result::Unanswered(sentence)) => Err(CallError::Unknown(sentence)),
-                    None => Err(CallError::Unknown("the peer sent an empty answer".to_owned())),
+                    None => Err(CallError::Unknown("the peer sent an empty response".to_owned())),
                 };
-                // Absent: the caller has given up.
+                // There is no entry if the caller has timed out or dropped the call.
                 if let Some(sender) = waiting.calls.remove(&frame.call) {
                     answered.push((sender, outcome));
                 }
@@ -132,12 +132,12 @@ impl Link {
         Ok(())
     }
 
-    /// Gives the answers of a stream to those who wait, until it ends, which is reported.
+    /// Processes responses until the stream ends, and returns the reason why it ended.
     pub(crate) async fn receive_all(&self, mut answers: Streaming<FrameBatch>) -> String {
         loop {
             let taken = match answers.message().await {
                 Ok(Some(batch)) => dial::check_version(batch.version).and_then(|()| self.receive(batch)),
-                Ok(None) => Err("the peer has ended it".to_owned()),
+                Ok(None) => Err("the peer closed the link".to_owned()),
                 Err(status) => Err(dial::sentence(&status)),
             };
             if let Err(why) = taken {
@@ -146,7 +146,7 @@ impl Link {
         }
     }
 
-    /// Ends the link: what waits is unknown, what comes is unreachable.
+    /// Closes the link. Pending calls fail with `CallError::Unknown`, and later calls with `CallError::Unreachable`.
     pub(crate) fn end(&self, why: &str) {
         let calls = {
             let mut waiting = self.waiting.lock();
@@ -160,11 +160,11 @@ impl Link {
 
     fn unreachable(&self) -> CallError {
         let why = self.waiting.lock().ended.clone();
-        CallError::Unreachable(why.unwrap_or_else(|| "the link has ended".to_owned()))
+        CallError::Unreachable(why.unwrap_or_else(|| "the link is closed".to_owned()))
     }
 }
 
-/// A call under way. Dropping it gives the answer up.
+/// A call in flight. Dropping this value discards the response.
 pub struct Answer {
     link: Arc<Link>,
     call: u64,
@@ -175,10 +175,11 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Waits for the answer until the call's deadline, which runs from its beginning.
+    /// Waits for the response until the deadline, which is measured from the start of the call.
     ///
     /// # Errors
-    /// `Refused` when the peer answered that it cannot; `Unknown` when there is no answer in time or the link broke.
+    /// `Refused` if the peer rejected the call, `Unreachable` if a relay could not forward it, and `Unknown` if the
+    /// call timed out or the link broke.
     pub async fn wait(mut self) -> Result<Bytes, CallError> {
         let outcome = match tokio::time::timeout_at(self.until, &mut self.receiver).await {
             Ok(Ok(outcome)) => {
@@ -186,7 +187,7 @@ impl Answer {
                 outcome
             }
             Ok(Err(_)) => Err(CallError::Unknown("the link ended".to_owned())),
-            Err(_) => Err(CallError::Unknown(format!("none within {} ms", self.deadline.as_millis()))),
+            Err(_) => Err(CallError::Unknown(format!("timed out after {} ms", self.deadline.as_millis()))),
         };
         self.link.metrics.call(&outcome);
         outcome

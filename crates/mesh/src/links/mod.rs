@@ -1,4 +1,4 @@
-//! Calls on a connection, in both directions, and the peers that they go to.
+//! Links, which carry calls and responses over a connection, and the table of peers.
 
 pub(crate) mod batches;
 pub(crate) mod inbound;

@@ -1,4 +1,4 @@
-//! The task that keeps a link to a peer: dial, hold, and dial again after a pause.
+//! The task that maintains the outbound link to a peer and redials with backoff.
 
 use crate::{
     limits::{
@@ -23,7 +23,7 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Streaming, transport::Channel};
 
-/// A link, its answers, and the connection that it is on.
+/// A new link, its response stream and the gRPC client of its connection.
 type Opened = (Arc<Link>, Streaming<FrameBatch>, MeshClient<Channel>);
 
 /// Consecutive failed dials, and when that was last logged.
@@ -34,7 +34,8 @@ struct Failures {
 }
 
 impl Failures {
-    /// Counts one; how many there were, where it is time to say so: at once, and then in a while.
+    /// Records a failed dial. Returns the failure count if a warning is due: on the first failure, then once per log
+    /// interval.
     fn one_more(&mut self, now: Instant) -> Option<u64> {
         self.tries += 1;
         let is_due = self.logged_at.is_none_or(|logged_at| now.duration_since(logged_at) >= NO_LINK_LOG_INTERVAL);
@@ -45,19 +46,19 @@ impl Failures {
     }
 }
 
-/// Keeps links to these peers from now on, and to no others.
+/// Starts a link task for each new peer and stops the tasks of removed peers.
 pub(crate) fn set_peers(links: &Arc<Links>, wanted: BTreeMap<NodeId, String>) {
     let changed = links.peers.set(wanted, |id, address| {
         let peer = Arc::new(Peer::new(id, address, links.local.ended.child_token()));
         links.local.tasks.spawn(keep_link(Arc::clone(&peer), Arc::clone(links)));
         peer
     });
-    // Those that have come may have dialled this node before.
+    // A new peer may already have dialled this node, in which case it is connected immediately.
     changed.into_iter().for_each(|id| links.look_at(id));
     links.peers.changed.notify_one();
 }
 
-/// Keeps a link to the peer until told to stop.
+/// Maintains a link to the peer until the peer's stop token is cancelled.
 async fn keep_link(peer: Arc<Peer>, links: Arc<Links>) {
     let mut identity = links.local.identity.subscribe();
     let mut pause = BACKOFF_FIRST;
@@ -74,7 +75,7 @@ async fn keep_link(peer: Arc<Peer>, links: Arc<Links>) {
             Some(Ok(opened)) => opened,
             Some(Err(_)) => {
                 let ms = DIAL_DEADLINE.as_millis();
-                Err(DialError::Unreachable(format!("{} gave no link within {ms} ms", peer.address())))
+                Err(DialError::Unreachable(format!("connecting to {} timed out after {ms} ms", peer.address())))
             }
         };
         match opened {
@@ -91,8 +92,8 @@ async fn keep_link(peer: Arc<Peer>, links: Arc<Links>) {
             Err(error) => {
                 let why = error.to_string();
                 match failures.one_more(Instant::now()) {
-                    Some(tries) => tracing::warn!(peer = %peer.id, tries, %why, "no link"),
-                    None => tracing::debug!(peer = %peer.id, %why, "no link"),
+                    Some(tries) => tracing::warn!(peer = %peer.id, tries, %why, "cannot connect to peer"),
+                    None => tracing::debug!(peer = %peer.id, %why, "cannot connect to peer"),
                 }
                 *peer.state.write() = State::Down(why);
             }
@@ -105,7 +106,7 @@ async fn keep_link(peer: Arc<Peer>, links: Arc<Links>) {
             () = tokio::time::sleep(wait) => {}
         }
     }
-    *peer.state.write() = State::Down("this node keeps no link to the peer any more".to_owned());
+    *peer.state.write() = State::Down("this node no longer connects to the peer".to_owned());
 }
 
 async fn open(peer: &Peer, links: &Links) -> Result<Opened, DialError> {
@@ -119,7 +120,7 @@ async fn open(peer: &Peer, links: &Links) -> Result<Opened, DialError> {
     Ok((link, answers.into_inner(), client))
 }
 
-/// Serves a link until it breaks; then everything that waits on it is unknown at once.
+/// Runs a link until it closes, then fails its pending calls with an unknown outcome. Returns the close reason.
 async fn hold(
     peer: &Peer,
     links: &Arc<Links>,
@@ -136,11 +137,11 @@ async fn hold(
     identity.mark_unchanged();
     let why = tokio::select! {
         biased;
-        () = peer.stop.cancelled() => "this node has ended it".to_owned(),
-        _ = identity.changed() => "this node has another id now".to_owned(),
+        () = peer.stop.cancelled() => "this node closed the link".to_owned(),
+        _ = identity.changed() => "this node's id changed".to_owned(),
         why = link.receive_all(answers) => why,
     };
-    // In this order: who learns of a failed call finds the link down.
+    // Mark the link as down first, so that a caller whose call fails does not see it as up.
     *peer.state.write() = State::Down(why.clone());
     links.look_at(peer.id);
     link.end(&why);
@@ -148,7 +149,7 @@ async fn hold(
     why
 }
 
-/// Answers the peer's calls on a connection that this node has dialled, until notified that it has ended.
+/// Serves the peer's calls on a connection that this node dialled, until `ended` is cancelled.
 async fn serve_return_link(links: Arc<Links>, peer: NodeId, mut client: MeshClient<Channel>, ended: CancellationToken) {
     let (replies, queue) = mpsc::channel(REPLY_QUEUE_MAX);
     let batches = RequestBatches(Batches::new(queue, Backlog::default(), Arc::clone(&links.local.metrics)));
@@ -158,8 +159,8 @@ async fn serve_return_link(links: Arc<Links>, peer: NodeId, mut client: MeshClie
                 .serve(calls.into_inner(), DialledBy::ThisNode, &ended)
                 .await;
         }
-        // Releases before this link refuse it.
-        Some(Err(status)) => tracing::debug!(%peer, why = dial::sentence(&status), "no return link"),
+        // Older releases do not support return links and reject the RPC.
+        Some(Err(status)) => tracing::debug!(%peer, why = dial::sentence(&status), "cannot open a return link"),
         None => {}
     }
 }

@@ -1,4 +1,4 @@
-//! One peer: its address, and the link that is up now.
+//! The address and current outbound link of one peer.
 
 use crate::{
     limits::{REACH_WITHIN, SILENT_AFTER},
@@ -15,11 +15,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-/// A peer that this node keeps a link to.
 pub(crate) struct Peer {
     pub(crate) id: NodeId,
     address: Mutex<String>,
-    /// The address is another one: dial now.
+    /// Notified when the address changes, so that the link task redials immediately.
     pub(crate) moved: Notify,
     pub(crate) state: RwLock<State>,
     pub(crate) stop: CancellationToken,
@@ -27,7 +26,7 @@ pub(crate) struct Peer {
 
 pub(crate) enum State {
     Up(Arc<Link>),
-    /// Why there is no link.
+    /// Contains the reason why there is no link.
     Down(String),
 }
 
@@ -41,7 +40,7 @@ impl Peer {
         self.address.lock().clone()
     }
 
-    /// Dials there from now on. A link that is up stays: its other end has proved to be this peer.
+    /// Sets the address for future dials. An open link stays open, because the peer has already authenticated on it.
     pub(crate) fn move_to(&self, address: &str) {
         let mut present = self.address.lock();
         if *present != address {
@@ -50,7 +49,8 @@ impl Peer {
         }
     }
 
-    /// Begins a call on the link that this node dialled, or on the peer's own where only that one brings answers.
+    /// Starts a call on the outbound link. Uses the return link instead if the outbound link is down, or if only the
+    /// return link is responsive.
     pub(crate) fn begin(
         &self,
         returns: &ReturnLinks,
@@ -68,19 +68,19 @@ impl Peer {
         link.begin(request, deadline)
     }
 
-    /// Where the link that this node dialled has said nothing for a while, asks on it and on the peer's own, so that the one
-    /// that answers is known by the time it is needed.
+    /// Probes the outbound link and the return link if the outbound link has had no recent response. This identifies
+    /// the working link before a call needs it.
     pub(crate) fn ask_on_both_if_silent(&self, returns: &ReturnLinks, request: &Request) {
         let State::Up(own) = &*self.state.read() else { return };
         if own.is_silent_for(SILENT_AFTER / 2) {
             for link in [Some(Arc::clone(own)), returns.get(self.id)].into_iter().flatten() {
-                // That an answer came is noted by the link.
+                // The result is not needed, because the link records the time of every response.
                 drop(link.begin(request.clone(), REACH_WITHIN));
             }
         }
     }
 
-    /// When the peer last answered something, on whichever link.
+    /// Returns the time of the peer's last response on either link.
     pub(crate) fn heard(&self, returns: &ReturnLinks) -> Option<Instant> {
         let own = match &*self.state.read() {
             State::Up(link) => Some(link.heard()),
@@ -89,7 +89,7 @@ impl Peer {
         own.max(returns.get(self.id).map(|link| link.heard()))
     }
 
-    /// Whether there is a link to it.
+    /// Returns true if the outbound link or the return link is open.
     pub(crate) fn is_up(&self, returns: &ReturnLinks) -> bool {
         matches!(&*self.state.read(), State::Up(_)) || returns.get(self.id).is_some()
     }

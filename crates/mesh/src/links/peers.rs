@@ -1,4 +1,4 @@
-//! The peers this node keeps links to, as set by the caller.
+//! The set of peers to which this node maintains links.
 
 use crate::links::peer::Peer;
 use parking_lot::RwLock;
@@ -9,11 +9,10 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// All peers, by id.
 #[derive(Default)]
 pub(crate) struct Peers {
     by_id: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
-    /// There are others than before.
+    /// Notified when the set of peers is updated.
     pub(crate) changed: Notify,
 }
 
@@ -26,7 +25,7 @@ impl Peers {
         self.by_id.read().keys().copied().collect()
     }
 
-    /// Starts each new peer and stops those that are not wanted. Returns who came or went.
+    /// Starts new peers, stops removed peers and updates addresses. Returns the ids that were added or removed.
     pub(crate) fn set(
         &self,
         wanted: BTreeMap<NodeId, String>,

@@ -1,13 +1,13 @@
-//! The other direction of a connection: whoever accepted it calls, and whoever dialled it answers. These links carry the
-//! calls to a peer that can dial others and that nobody can dial, because something drops what comes in, or because its name
-//! still leads to where it was before.
+//! Return links use a connection in reverse: the node that accepted it sends calls, and the node that dialled it
+//! responds. They reach a peer that can dial out but cannot be dialled, for example because of a firewall or a stale
+//! DNS record.
 
 use crate::links::link::Link;
 use parking_lot::Mutex;
 use rollcall_types::NodeId;
 use std::{collections::HashMap, sync::Arc};
 
-/// For the calls of this node, on connections that peers have dialled: one for each peer, the newest.
+/// The newest return link to each peer.
 #[derive(Default)]
 pub(crate) struct ReturnLinks(Mutex<HashMap<NodeId, Arc<Link>>>);
 
@@ -16,7 +16,6 @@ impl ReturnLinks {
         self.0.lock().get(&peer).cloned()
     }
 
-    /// Ends them all.
     pub(crate) fn end_all(&self, why: &str) {
         let all = std::mem::take(&mut *self.0.lock());
         all.into_values().for_each(|link| link.end(why));
@@ -25,7 +24,7 @@ impl ReturnLinks {
     pub(crate) fn enter(&self, peer: NodeId, link: &Arc<Link>) {
         let former = self.0.lock().insert(peer, Arc::clone(link));
         if let Some(former) = former {
-            former.end("the peer has dialled again");
+            former.end("the peer reconnected");
         }
     }
 

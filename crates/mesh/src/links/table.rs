@@ -1,4 +1,4 @@
-//! All links of this node, and the one that a call takes.
+//! The table of this node's links, which selects the link for each call.
 
 use crate::{
     links::{inbound_links::InboundLinks, link::Answer, peers::Peers, return_links::ReturnLinks},
@@ -11,7 +11,6 @@ use rollcall_types::NodeId;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::sync::watch;
 
-/// This node and its links.
 pub(crate) struct Links {
     pub(crate) local: Local,
     pub(crate) connected: watch::Sender<BTreeSet<NodeId>>,
@@ -33,16 +32,16 @@ impl Links {
         }
     }
 
-    /// Begins a call to a peer, by whichever way there is.
+    /// Starts a call to a peer, through a relay if one is selected and otherwise directly.
     pub(crate) fn begin(&self, to: NodeId, request: Request, deadline: Duration) -> Result<Answer, CallError> {
         let Some(peer) = self.peers.get(to) else {
-            return Err(CallError::Unreachable(format!("node {to} is no peer of this node")));
+            return Err(CallError::Unreachable(format!("node {to} is not a peer of this node")));
         };
         if let Some(NextHop::Over(node)) = self.ways.way(to)
             && let Some(common) = self.peers.get(node)
         {
             match common.begin(&self.returns, enveloped(Kind::Relay, to, request.clone()), deadline) {
-                // Nothing was sent, and the peer's own link may be up again.
+                // Nothing was sent to the relay, so try the direct link, which may be up again.
                 Err(CallError::Unreachable(_)) => {}
                 begun => {
                     self.local.metrics.relayed_out.increment(u64::from(begun.is_ok()));
@@ -53,9 +52,9 @@ impl Links {
         peer.begin(&self.returns, request, deadline)
     }
 
-    /// Looks again whether there is a link to a peer, after one has come or gone.
+    /// Updates the set of connected peers after a link to the given peer has opened or closed.
     pub(crate) fn look_at(&self, id: NodeId) {
-        // Within, so that the last one to look notes the last state.
+        // Read the state under the channel's lock, so that a concurrent update cannot publish a stale value.
         self.connected.send_if_modified(|set| {
             let is_up = self.peers.get(id).is_some_and(|peer| peer.is_up(&self.returns));
             if is_up { set.insert(id) } else { set.remove(&id) }

@@ -1,5 +1,5 @@
-//! Calls that pass a relay: this node as the one in the middle, and as the one that they are for. A node in the
-//! middle passes on for members only, to peers that its own link reaches, and never what was passed on already.
+//! Handles relayed calls, both on the relay and on the target node. A relay forwards calls only for known members and
+//! only over its own direct links. A call is never relayed twice.
 
 use crate::{
     limits::RELAY_BYTES_MAX,
@@ -17,11 +17,11 @@ use std::{
     time::Duration,
 };
 
-/// Payload bytes of one peer that are being passed on.
+/// Counts and limits the payload bytes of in-flight calls that this node relays for one peer.
 #[derive(Default)]
 pub(crate) struct Passing(Arc<AtomicUsize>);
 
-/// The room of one call; free again when this is dropped.
+/// The bytes reserved for one relayed call. Dropping this value releases them.
 struct Room {
     passing: Arc<AtomicUsize>,
     bytes: usize,
@@ -33,14 +33,14 @@ impl Drop for Room {
     }
 }
 
-/// A call that was passed on.
+/// A call that this node has forwarded to its target.
 pub(crate) struct PassedOn {
     answer: Answer,
     _room: Room,
 }
 
 impl PassedOn {
-    /// What its origin is answered.
+    /// Waits for the target's response and converts it into the reply to the originating node.
     pub(crate) async fn result(self) -> reply::Result {
         match self.answer.wait().await {
             Ok(payload) => reply::Result::Payload(payload),
@@ -53,33 +53,33 @@ fn result_of(error: CallError) -> reply::Result {
     match error {
         CallError::Refused(sentence) => reply::Result::Refused(sentence),
         CallError::Unreachable(why) => reply::Result::NotPassedOn(why),
-        CallError::Full => reply::Result::NotPassedOn("the link of the relay is full".to_owned()),
+        CallError::Full => reply::Result::NotPassedOn("the relay's link to the target is full".to_owned()),
         CallError::Unknown(why) => reply::Result::Unanswered(why),
     }
 }
 
 impl Passing {
-    /// Passes a call on, in the order of the calls of this method.
+    /// Forwards a call to its target. Calls are sent in the order in which this method is invoked.
     ///
     /// # Errors
-    /// What to answer when it was not passed on.
+    /// Returns the reply for the originating node if the call was not forwarded.
     pub(crate) fn pass_on(&self, links: &Links, origin: NodeId, request: Request) -> Result<PassedOn, reply::Result> {
         let not = |why: &str| Err(reply::Result::NotPassedOn(why.to_owned()));
         let deadline = Duration::from_millis(u64::from(request.deadline_ms));
         let Some((target, request)) = opened(request) else {
-            return not("the envelope of a relayed call is empty, or holds another one");
+            return not("the envelope of a relayed call is missing or nested");
         };
         if links.peers.get(origin).is_none() {
-            return not("the caller is no member that this node knows");
+            return not("the caller is not a known member");
         }
         let Some(peer) = links.peers.get(target).filter(|_| target != origin) else {
-            return not("the target is no peer of this node");
+            return not("the target is not a peer of this node");
         };
         let Some(room) = self.room(request.payload.len()) else {
             links.local.metrics.relay_full.increment(1);
-            return not("too much of the caller is being passed on");
+            return not("the caller has too many relayed bytes in flight");
         };
-        // By the link itself: a call is relayed once.
+        // Use the direct link, because a call may be relayed only once.
         let answer = peer
             .begin(&links.returns, next_hops::enveloped(Kind::Relayed, origin, request), deadline)
             .map_err(result_of)?;
@@ -94,23 +94,24 @@ impl Passing {
     }
 }
 
-/// The call of another node that a relay has passed on, and whose it is.
+/// Unwraps a call received from a relay and returns the originating node and the inner request.
 ///
 /// # Errors
-/// A sentence, where it does not count.
+/// Fails if the envelope is invalid, or if the origin and the relay are not two different known members.
 pub(crate) fn taken_out(links: &Links, common: NodeId, request: Request) -> Result<(NodeId, Request), &'static str> {
     let Some((origin, request)) = opened(request) else {
-        return Err("the envelope of a relayed call is empty, or holds another one");
+        return Err("the envelope of a relayed call is missing or nested");
     };
     let known = |node| links.peers.get(node).is_some();
     if origin == common || !known(origin) || !known(common) {
-        return Err("a relayed call comes from a member, over another one");
+        return Err("the origin and the relay of a call must be two different known members");
     }
     links.local.metrics.relayed_in.increment(1);
     Ok((origin, request))
 }
 
-/// The node that the envelope names, and the call inside; none where that is for relaying itself.
+/// Returns the node named in the envelope and the inner call, or `None` if the envelope is missing or the inner call
+/// belongs to the relay protocol.
 fn opened(request: Request) -> Option<(NodeId, Request)> {
     let Request { kind: _, group, lane: _, deadline_ms, payload, relayed, traceparent } = request;
     let relayed = relayed?;

@@ -1,8 +1,9 @@
-//! Who is reached over whom: the choice, and the task that makes it again and again.
+//! Selects a relay for each peer that has no working direct link.
 //!
-//! Each peer is asked now and then whom it reaches. One whose link is down or silent for a while is reached over a node
-//! that says that it reaches it; one whose link answers for a while is reached by its link. A peer that nobody reaches is
-//! dead or cut off, and nothing is relayed to it. Each direction of a pair chooses for itself.
+//! A background task periodically queries each peer for the nodes it can reach. If a direct link is down or
+//! unresponsive for a while, calls switch to a relay that reports reaching the peer. They switch back after the direct
+//! link has been responsive for a while. If no node reaches a peer, the peer is dead or isolated and gets no relay. The
+//! two directions between a pair of nodes are selected independently.
 
 use crate::{
     limits::{REACH_EVERY, REACH_NODES_MAX, REACH_WITHIN, RELAY_AFTER, RELAY_UNTIL_UP_FOR, SILENT_AFTER},
@@ -20,14 +21,14 @@ use std::{
 };
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// What is known of the link to one peer.
+/// The observed state of the direct link to one peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct LinkState {
     answers: bool,
     since: Instant,
 }
 
-/// Since when each peer's link has answered, or has not, as far as was seen.
+/// Tracks since when each peer's direct link has been responsive or unresponsive.
 #[derive(Default)]
 struct LinkStates(BTreeMap<NodeId, LinkState>);
 
@@ -43,7 +44,7 @@ impl LinkStates {
         }
     }
 
-    /// The peers that are to be relayed to, where there is a relay.
+    /// Returns the peers whose calls should go through a relay.
     fn wanting(&self, relayed: &BTreeMap<NodeId, NodeId>, now: Instant) -> BTreeSet<NodeId> {
         let wants = |(peer, state): (&NodeId, &LinkState)| {
             let lasts = now.duration_since(state.since);
@@ -59,11 +60,12 @@ impl LinkStates {
     }
 }
 
-/// Whom the connected peers reach, as they said; `None` of one that is silent, or has not said yet.
+/// The nodes that each connected peer reports as reachable. The value is `None` if the peer is unresponsive or has not
+/// reported yet.
 type Reach = BTreeMap<NodeId, Option<BTreeSet<NodeId>>>;
 
-/// The relay for a peer: the present one while it reaches the peer, else the lowest that does, else the present one
-/// as long as its link is up and it has not said otherwise.
+/// Selects the relay for a peer. Prefers the current relay if it still reaches the peer, then the lowest node id that
+/// does. Otherwise keeps the current relay if it is connected but has no valid report.
 fn common_node(peer: NodeId, present: Option<NodeId>, reach: &Reach) -> Option<NodeId> {
     let reaches = |node: &NodeId| reach.get(node).and_then(Option::as_ref).is_some_and(|set| set.contains(&peer));
     let silent = |node: &NodeId| reach.get(node).is_some_and(Option::is_none);
@@ -71,18 +73,18 @@ fn common_node(peer: NodeId, present: Option<NodeId>, reach: &Reach) -> Option<N
     present.filter(reaches).or_else(lowest).or_else(|| present.filter(silent))
 }
 
-/// What is known of the peers.
+/// The link states and reachability reports from which relays are selected.
 #[derive(Default)]
 struct Known {
     states: LinkStates,
-    /// What each said last.
+    /// The latest reachability report of each peer.
     said: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    /// Those that have a question to answer.
+    /// The peers with a reachability query in flight.
     asked: BTreeSet<NodeId>,
 }
 
 impl Known {
-    /// Chooses the ways as things are now.
+    /// Recomputes and publishes the next hop to every peer.
     fn choose(&mut self, links: &Links) {
         let now = Instant::now();
         let up = links.connected.borrow().clone();
@@ -101,14 +103,15 @@ impl Known {
         links.ways.set(over, answering, &links.connected);
     }
 
-    /// Notes what a peer has answered. An answer that is none leaves what it said before: its link shows the rest.
+    /// Records the result of a reachability query. If no response arrived, the previous report is kept, because the
+    /// link state already reflects the failure.
     fn note(&mut self, node: NodeId, answer: Result<Bytes, CallError>) {
         self.asked.remove(&node);
         match answer.map(ReachReply::decode) {
             Ok(Ok(reply)) => {
                 self.said.insert(node, reply.nodes.into_iter().take(REACH_NODES_MAX).map(NodeId).collect());
             }
-            // It does not relay.
+            // A peer that rejects the query or sends an invalid response cannot be a relay.
             Ok(Err(_)) | Err(CallError::Refused(_)) => {
                 self.said.insert(node, BTreeSet::new());
             }
@@ -117,7 +120,7 @@ impl Known {
     }
 }
 
-/// Asks, and chooses again and again, until the mesh ends.
+/// Queries peers and updates the relay selection until the mesh shuts down.
 pub(crate) async fn run(links: Arc<Links>) {
     let mut connected = links.connected.subscribe();
     let mut known = Known::default();
@@ -126,7 +129,7 @@ pub(crate) async fn run(links: Arc<Links>) {
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         known.choose(&links);
-        // Between two there is no third.
+        // Relaying needs at least three nodes.
         let is_needed = links.peers.ids().len() > 1;
         tokio::select! {
             () = links.local.ended.cancelled() => return,
@@ -150,7 +153,7 @@ pub(crate) async fn run(links: Arc<Links>) {
     }
 }
 
-/// The answer to the question of a peer: whom calls can be passed on to.
+/// Encodes the response to a reachability query: the peers to which this node can relay calls.
 pub(crate) fn reach(links: &Links) -> Bytes {
     let nodes = links.ways.answering().into_iter().map(|node| node.0).collect();
     Bytes::from(ReachReply { nodes }.encode_to_vec())

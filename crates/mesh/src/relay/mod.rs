@@ -1,4 +1,4 @@
-//! Calls over a third node, where two have no link.
+//! Relays calls through a third node when two nodes have no working link.
 
 pub(crate) mod calls;
 pub(crate) mod choice;

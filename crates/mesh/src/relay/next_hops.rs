@@ -1,5 +1,4 @@
-//! By which way calls to each peer go: a link, or a relay. What does not belong here: who decides it
-//! (`choice.rs`), and how a call is passed on (`calls.rs`).
+//! The routing table: whether calls to each peer use a direct link or a relay.
 
 use crate::metrics::Metrics;
 use parking_lot::Mutex;
@@ -8,29 +7,28 @@ use rollcall_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
 
-/// The way to a peer.
+/// The route that calls to a peer take.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NextHop {
-    /// A link to it, whoever dialled it.
+    /// A direct link, dialled by either side.
     Link,
-    /// Over this node, which both reach.
+    /// Through the given node, which can reach both ends.
     Over(NodeId),
 }
 
-/// The present ways.
+/// The current next hop to each reachable peer.
 #[derive(Default)]
 pub(crate) struct NextHops {
     chosen: Mutex<Chosen>,
-    /// The peers that calls have a way to.
     reached: watch::Sender<BTreeMap<NodeId, NextHop>>,
 }
 
-/// What was decided last.
+/// The latest result of relay selection.
 #[derive(Default)]
 struct Chosen {
-    /// The relay of each peer that is relayed to.
+    /// Maps each relayed peer to its relay.
     over: BTreeMap<NodeId, NodeId>,
-    /// The peers whose links are up and have not gone silent.
+    /// The peers whose direct links are open and responsive.
     answering: BTreeSet<NodeId>,
 }
 
@@ -43,17 +41,17 @@ impl NextHops {
         self.reached.borrow().get(&peer).copied()
     }
 
-    /// The peers that are relayed to, each with its relay.
+    /// Returns the relay of each relayed peer.
     pub(crate) fn relayed(&self) -> BTreeMap<NodeId, NodeId> {
         self.chosen.lock().over.clone()
     }
 
-    /// The peers that this node can pass calls on to.
+    /// Returns the peers to which this node can relay calls.
     pub(crate) fn answering(&self) -> BTreeSet<NodeId> {
         self.chosen.lock().answering.clone()
     }
 
-    /// Calls to these peers go over these nodes from now on, all others by their own links.
+    /// Replaces the relay of each peer. Peers that are not in `over` use their direct links.
     pub(crate) fn set(
         &self,
         over: BTreeMap<NodeId, NodeId>,
@@ -72,18 +70,18 @@ impl NextHops {
         for (peer, node) in before.iter().filter(|(peer, node)| over.get(peer) != Some(node)) {
             Metrics::relayed_pair(*peer, *node, false);
             if !over.contains_key(peer) {
-                tracing::info!(%peer, over = %node, "calls go over the relay no more");
+                tracing::info!(%peer, over = %node, "calls to the peer no longer use a relay");
             }
         }
         for (peer, node) in over.iter().filter(|(peer, node)| before.get(peer) != Some(node)) {
             Metrics::relayed_pair(*peer, *node, true);
-            tracing::info!(%peer, over = %node, "no link: calls go over a relay");
+            tracing::info!(%peer, over = %node, "no working direct link; calls to the peer now use a relay");
         }
     }
 
-    /// Publishes who is reached now, and how.
+    /// Recomputes the routing table and notifies subscribers if it changed.
     pub(crate) fn look(&self, connected: &watch::Sender<BTreeSet<NodeId>>) {
-        // Under the lock, so that the last one to look publishes the last state.
+        // Hold the lock throughout, so that a concurrent update cannot publish a stale table.
         let chosen = self.chosen.lock();
         let up = connected.borrow().clone();
         let mut now: BTreeMap<NodeId, NextHop> = up.iter().map(|peer| (*peer, NextHop::Link)).collect();
@@ -99,7 +97,7 @@ impl NextHops {
     }
 }
 
-/// A call in the envelope for another link. There it has no lane: a link keeps what it passes on in order anyway.
+/// Wraps a call in a relay envelope. The outer call needs no lane, because a relay forwards calls in arrival order.
 pub(crate) fn enveloped(kind: Kind, node: NodeId, request: Request) -> Request {
     let Request { kind: inner, group, lane, deadline_ms, payload, relayed: _, traceparent } = request;
     let relayed = Some(RelayedCall { node: node.0, kind: inner, lane });

@@ -1,6 +1,8 @@
-//! The receiving end of the ordered streams: each item is taken once, in order, whatever is sent again and by whatever
-//! way it comes. A batch that was late on another way finds its numbers taken, or its stream replaced: a stream begins
-//! only in place of the one that its sender knows to be the present one, so that none begins twice.
+//! The receiving side of the ordered streams. Each item is delivered exactly once and in order, despite retransmissions
+//! and route changes.
+//!
+//! A delayed batch is ignored, because its sequence numbers were already delivered or its stream was replaced. A new
+//! stream must name the stream that it replaces, so the same stream can never start twice.
 
 use crate::limits::STREAM_ANSWERS_MAX;
 use bytes::Bytes;
@@ -10,42 +12,43 @@ use rollcall_proto::{SlowItem, StreamAck, StreamAnswer, StreamBatch};
 use rollcall_types::NodeId;
 use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
 
-/// Takes the items of peers' streams.
+/// Handles the items that peers send on their streams.
 pub trait StreamTarget: Send + Sync + 'static {
-    /// Takes one item, which has `waited` at its sender for so long; or asks for a fresh start: then this item was not taken,
-    /// and comes again behind the opening. Must not block. Items of one peer come one after another.
+    /// Handles one item. `waited` is the time that the item spent in the sender's queue. If the handler requests a
+    /// restart, the item is not consumed and is sent again after the stream's initial items. Must not block. The items
+    /// of one peer are handled sequentially.
     fn take(&self, from: NodeId, item: Bytes, waited: Duration) -> Taken;
 }
 
-/// What became of an item.
+/// The result of handling a stream item.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Taken {
-    /// It is done with.
     Yes,
-    /// It is done with too, and a slow consumer has it: its sender should count it as taken only so much later.
+    /// The item was accepted but went to a slow consumer. The sender should delay its completion by this duration.
     Slowly(Duration),
-    /// Handled, with this answer for the sender.
+    /// The item was accepted, and this response is returned to the sender.
     Answered(Bytes),
-    /// Something before it is missing: the sender must begin anew.
+    /// The receiver lacks earlier state, so the sender must restart the stream.
     StartOver,
 }
 
-/// The streams that peers send to this node. Lives as long as the node, so that a new link goes on where the old one
-/// broke.
+/// The streams that peers send to this node. This state lives as long as the node, so a stream resumes after a link
+/// breaks.
 pub struct IncomingStreams {
     target: Arc<dyn StreamTarget>,
-    /// What stands for a peer's stream before there is one. No other process says the same.
+    /// The placeholder stream id for a peer that has not started a stream. It is random, so it differs between
+    /// processes.
     none: u64,
-    /// As many as there ever were peers in this process.
+    /// Entries are never removed during the life of the process.
     peers: Mutex<BTreeMap<NodeId, Arc<Mutex<Place>>>>,
 }
 
-/// How far a peer's present stream is taken.
+/// The receiver's position in a peer's current stream.
 struct Place {
     stream: u64,
     next: u64,
     start_over: bool,
-    /// What the sender is not known to have heard, by number.
+    /// The responses that the sender has not confirmed yet, by sequence number.
     answers: BTreeMap<u64, Bytes>,
 }
 
@@ -62,17 +65,16 @@ impl Place {
 }
 
 impl IncomingStreams {
-    /// No stream yet.
     #[must_use]
     pub fn new(target: Arc<dyn StreamTarget>) -> Self {
         IncomingStreams { target, none: rand::random(), peers: Mutex::default() }
     }
 
-    /// Answers one call of the kind `Stream`. Nothing is awaited in between: a call that is given up was handled whole,
-    /// or not at all.
+    /// Handles one `Stream` call and returns the encoded acknowledgement. The function is synchronous, so a cancelled
+    /// call is handled completely or not at all.
     ///
     /// # Errors
-    /// A sentence, for bytes that are no batch.
+    /// Fails if the payload is not a valid batch.
     pub fn answer(&self, from: NodeId, payload: Bytes) -> Result<Bytes, String> {
         let batch = StreamBatch::decode(payload).map_err(|error| error.to_string())?;
         let fresh = || Arc::new(Mutex::new(Place::of(self.none)));

@@ -1,4 +1,4 @@
-//! The ordered stream to each peer.
+//! Ordered, exactly-once streams between this node and each peer.
 
 pub(crate) mod incoming;
 pub(crate) mod outgoing;

@@ -1,10 +1,9 @@
-//! The sending end of the ordered streams: one for each peer, over framed calls.
+//! The sending side of the ordered streams: one stream per peer, built on mesh calls.
 //!
-//! Some batches are under way at once, in one lane, so that they arrive in order. When a call fails its outcome is
-//! unknown and everything that is not acknowledged goes again under the same numbers; the receiver takes each number
-//! once. A receiver that does not know the stream, or lacks something, is sent the opening first. Which way a batch goes,
-//! by the peer's own link or over a relay, is the mesh's business, and may change between two batches. What the
-//! items mean belongs to the shells above.
+//! Several batches are in flight at once. They share one lane, so they arrive in order. If a call fails, all
+//! unacknowledged items are retransmitted with the same sequence numbers, and the receiver discards duplicates. If the
+//! receiver does not know the stream or lacks earlier state, the stream restarts with its initial items. The route
+//! (direct or relayed) may change between batches. Items are opaque to the mesh.
 
 use crate::{
     Mesh,
@@ -23,12 +22,11 @@ use std::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// The batches of a pair keep their order.
+/// All stream batches use this lane, which keeps them in order.
 const STREAM_LANE: u32 = u32::MAX;
 
-/// What a peer must know before anything else in a stream; asked whenever one begins.
+/// Provides the items that a peer must receive first whenever a stream starts or restarts.
 pub trait StreamOpening: Send + Sync + 'static {
-    /// The first items.
     fn opening(&self, to: NodeId) -> Vec<Bytes>;
 }
 
@@ -45,22 +43,22 @@ struct Outgoing {
     stop: CancellationToken,
 }
 
-/// Why a stream does not go on as it was.
+/// The reason why the send loop stopped.
 enum Halt {
-    /// The outcome of something is unknown, or it came out of turn: send it again.
+    /// A call failed, the route changed, or a batch was not fully accepted. Unacknowledged items must be sent again.
     Again,
-    /// The receiver wants another stream.
+    /// The receiver requested a new stream.
     StartOver,
 }
 
 impl OutgoingStreams {
-    /// No stream yet.
     #[must_use]
     pub fn new(mesh: Arc<Mesh>, opening: Arc<dyn StreamOpening>) -> Self {
         OutgoingStreams { mesh, opening, peers: RwLock::default(), tasks: TaskTracker::new() }
     }
 
-    /// Opens a stream to each new peer and ends those of departed ones: what waited for them counts as not taken.
+    /// Opens a stream to each new peer and closes the streams of removed peers. Their queued items fail as
+    /// unacknowledged.
     pub fn set_peers(&self, peers: &BTreeSet<NodeId>) {
         let mut open = self.peers.write();
         open.retain(|peer, outgoing| {
@@ -81,43 +79,38 @@ impl OutgoingStreams {
         }
     }
 
-    /// The peers there is a stream to.
+    /// Returns the peers that have an open stream.
     #[must_use]
     pub fn peers(&self) -> BTreeSet<NodeId> {
         self.peers.read().keys().copied().collect()
     }
 
-    /// Queues an item for a peer, waiting for room. Whoever needs an order awaits this before the next one.
+    /// Queues an item for a peer, waiting for queue capacity. To preserve order, await each call before making the
+    /// next.
     ///
     /// # Errors
-    /// `Gone` when there is no stream to the peer, `Full` for an item that is too large for any batch.
+    /// `NotQueued::Gone` if there is no stream to the peer, or `Full` if the item is too large for a batch.
     pub async fn send(&self, to: NodeId, item: Bytes) -> Result<Sent, NotQueued> {
         self.queue(to, &item)?.push(item).await
     }
 
-    /// Queues an item for a peer if there is room now.
-    ///
-    /// # Errors
-    /// See [`NotQueued`].
+    /// Queues an item for a peer, or fails immediately if the queue is full.
     pub fn try_send(&self, to: NodeId, item: Bytes) -> Result<Sent, NotQueued> {
         self.queue(to, &item)?.try_push(item)
     }
 
-    /// Queues an item that nobody waits for, if there is room now.
-    ///
-    /// # Errors
-    /// See [`NotQueued`].
+    /// Queues an item without tracking its acknowledgement, or fails immediately if the queue is full.
     pub fn try_send_without_receipt(&self, to: NodeId, item: Bytes) -> Result<(), NotQueued> {
         self.queue(to, &item)?.try_push_without_receipt(item)
     }
 
-    /// Items that a peer is not known to have taken.
+    /// Returns the number of items that the peer has not acknowledged.
     #[must_use]
     pub fn backlog(&self, to: NodeId) -> usize {
         self.peers.read().get(&to).map_or(0, |outgoing| outgoing.queue.len())
     }
 
-    /// Ends all streams; what waits is not taken.
+    /// Closes all streams. Queued items fail as unacknowledged.
     pub async fn shutdown(&self) {
         self.set_peers(&BTreeSet::new());
         self.tasks.close();
@@ -156,12 +149,13 @@ async fn run(mesh: Arc<Mesh>, opening: Arc<dyn StreamOpening>, peer: NodeId, que
         let changed = async { ways.wait_for(|ways| ways.get(&peer).copied() != way).await.is_ok() };
         let halt = tokio::select! {
             halt = send(&mesh, peer, &queue) => halt,
-            // What is under way on the old one may never be answered.
+            // Calls in flight on the old route may never receive a response.
             exists = changed => if exists { Halt::Again } else { return },
         };
         match halt {
             Halt::StartOver => {
-                // What the receiver lacks may be no item of ours: it asks again until it has it.
+                // Delay the restart, because the receiver may lack state from another source and repeats its request
+                // until that arrives.
                 tokio::time::sleep(STREAM_PAUSE).await;
                 start_over();
             }
@@ -173,7 +167,7 @@ async fn run(mesh: Arc<Mesh>, opening: Arc<dyn StreamOpening>, peer: NodeId, que
     }
 }
 
-/// Sends until something does not go as it should.
+/// Sends batches until a retransmission or a restart is needed.
 async fn send(mesh: &Mesh, peer: NodeId, queue: &StreamQueue) -> Halt {
     let mut under_way = FuturesOrdered::new();
     loop {

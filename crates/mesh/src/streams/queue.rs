@@ -1,4 +1,4 @@
-//! What waits to be taken by one peer, in order and numbered: the bounded memory of one outgoing stream.
+//! The bounded queue of one outgoing stream. It holds numbered items until the peer acknowledges them.
 
 use crate::limits::{STREAM_BATCH_BYTES, STREAM_BATCH_ITEMS_MAX, STREAM_QUEUE_KIB_MAX, STREAM_WAIT_MAX};
 use bytes::Bytes;
@@ -14,44 +14,46 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// Queueing delays from this length on are reported to the receiver.
+/// The minimum queueing delay that is reported to the receiver.
 const REPORTED_WAIT_MS_MIN: u32 = 100;
 
-/// Why an item was not queued.
+/// The reason why a stream item was not queued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotQueued {
-    /// The peer has so much to take already.
+    /// The queue has no free capacity, or the item is too large.
     #[error("the peer's queue is full")]
     Full,
-    /// There is no stream to the peer, or no more.
+    /// The stream to the peer does not exist or was closed.
     #[error("there is no stream to the peer")]
     Gone,
 }
 
-/// An item on its way.
+/// A handle for awaiting the acknowledgement of a queued item.
 #[derive(Debug)]
 pub struct Sent(oneshot::Receiver<Receipt>);
 
 /// The peer's acknowledgement of an item.
 #[derive(Debug, Default)]
 struct Receipt {
-    /// What the peer says to it: mostly nothing.
+    /// The peer's response to the item, usually empty.
     answer: Bytes,
-    /// Until when to wait all the same.
+    /// The time until which the sender must wait, if the peer requested throttling.
     until: Option<Instant>,
 }
 
 impl Sent {
-    /// Waits until the peer has taken it, and as long as the peer asked for beyond that, within a bound. False when the stream ended first: the peer is counted no more.
+    /// Waits for the peer's acknowledgement and any (capped) throttle delay. Returns false if the stream closed first,
+    /// which happens when the peer is removed.
     pub async fn taken(self) -> bool {
         self.answer().await.is_some()
     }
 
-    /// Waits until the peer has taken it, and gives what it says to it: mostly nothing. `None` when the stream ended first.
+    /// Waits for the peer's acknowledgement and returns its response, which is usually empty. Returns `None` if the
+    /// stream closed first.
     pub async fn answer(self) -> Option<Bytes> {
         let receipt = self.0.await.ok()?;
         if let Some(until) = receipt.until {
-            // Boxed: few wait for that, and every message would keep room for it.
+            // Throttling is rare, so the timer is boxed to keep this future small for every message.
             Box::pin(sleep_until(until)).await;
         }
         Some(receipt.answer)
@@ -60,11 +62,11 @@ impl Sent {
 
 struct Item {
     bytes: Bytes,
-    /// When its sender wanted it to go.
+    /// The time at which the caller submitted the item.
     since: Instant,
-    /// `None` if nobody waits for the receipt.
+    /// `None` if the caller does not wait for the acknowledgement.
     taken: Option<oneshot::Sender<Receipt>>,
-    /// `None` for the opening, which is as large as it must be.
+    /// The item's share of the queue capacity. `None` for a stream's initial items, which are exempt from the limit.
     room: Option<OwnedSemaphorePermit>,
 }
 
@@ -72,20 +74,20 @@ struct Item {
 struct Waiting {
     items: VecDeque<Item>,
     stream: u64,
-    /// The stream that the peer has, as far as it said.
+    /// The id of the stream that the peer last reported as current.
     after: u64,
-    /// The number of the first item.
+    /// The sequence number of the first item in `items`.
     first: u64,
-    /// So many from the front are under way.
+    /// The number of items at the front of the queue that are in flight.
     under_way: usize,
     ended: bool,
 }
 
-/// The queue of one peer.
+/// The queue of unacknowledged stream items for one peer.
 pub(crate) struct StreamQueue {
     waiting: Mutex<Waiting>,
     room: Arc<Semaphore>,
-    /// Something was queued.
+    /// Notified when an item is queued.
     pub(crate) filled: Notify,
 }
 
@@ -95,7 +97,7 @@ impl StreamQueue {
         StreamQueue { waiting: Mutex::default(), room, filled: Notify::new() }
     }
 
-    /// Queues an item, waiting for room: the back-pressure to whoever sends.
+    /// Queues an item, waiting for capacity. This applies backpressure to the caller.
     pub(crate) async fn push(&self, bytes: Bytes) -> Result<Sent, NotQueued> {
         let since = Instant::now();
         let room = Arc::clone(&self.room).acquire_many_owned(kib(&bytes)).await.map_err(|_| NotQueued::Gone)?;
@@ -104,7 +106,7 @@ impl StreamQueue {
         Ok(Sent(receiver))
     }
 
-    /// Queues an item if there is room now.
+    /// Queues an item, or fails immediately if the queue is full.
     pub(crate) fn try_push(&self, bytes: Bytes) -> Result<Sent, NotQueued> {
         let (taken, receiver) = oneshot::channel();
         let room = Some(self.try_room(&bytes)?);
@@ -112,42 +114,42 @@ impl StreamQueue {
         Ok(Sent(receiver))
     }
 
-    /// The same for an item that nobody waits for.
+    /// Queues an item without tracking its acknowledgement, or fails immediately if the queue is full.
     pub(crate) fn try_push_without_receipt(&self, bytes: Bytes) -> Result<(), NotQueued> {
         let room = Some(self.try_room(&bytes)?);
         self.put(Item { bytes, since: Instant::now(), taken: None, room })
     }
 
-    /// Items that are not known to be taken.
+    /// Returns the number of unacknowledged items.
     pub(crate) fn len(&self) -> usize {
         self.waiting.lock().items.len()
     }
 
-    /// The peer has said which stream it has.
+    /// Records the stream id that the peer reported as current.
     pub(crate) fn peer_has(&self, stream: u64) {
         self.waiting.lock().after = stream;
     }
 
-    /// Numbers anew under another name, with the opening in front.
+    /// Starts a new stream with the given id: puts the initial items first and renumbers the queue from 1.
     pub(crate) fn start_over(&self, stream: u64, opening: Vec<Bytes>) {
         let mut waiting = self.waiting.lock();
         waiting.stream = stream;
         waiting.first = 1;
         waiting.under_way = 0;
         while waiting.items.front().is_some_and(|item| item.room.is_none()) {
-            waiting.items.pop_front(); // a former opening that was not taken
+            waiting.items.pop_front(); // an unacknowledged initial item of the previous stream
         }
         for bytes in opening.into_iter().rev() {
             waiting.items.push_front(Item { bytes, since: Instant::now(), taken: None, room: None });
         }
     }
 
-    /// What was under way goes again.
+    /// Marks all in-flight items for retransmission.
     pub(crate) fn rewind(&self) {
         self.waiting.lock().under_way = 0;
     }
 
-    /// The next items that are not under way, and the number of the one behind them.
+    /// Returns the next batch of unsent items and the sequence number that follows its last item.
     pub(crate) fn next_batch(&self) -> Option<(StreamBatch, u64)> {
         let mut waiting = self.waiting.lock();
         let next = waiting.items.range(waiting.under_way..).take(STREAM_BATCH_ITEMS_MAX);
@@ -173,8 +175,9 @@ impl StreamQueue {
         Some((StreamBatch { stream: waiting.stream, first, items, settled, after, waited_ms }, behind))
     }
 
-    /// The peer has taken all before this number, and says this to some of them. Some it has taken for slow consumers: who
-    /// waits for those waits on, from now. They hold up nothing else, and their room is free.
+    /// Removes all items with a sequence number below `next` and completes their receipts with the peer's responses.
+    /// Items in `slow` went to slow consumers, so their callers wait an extra delay from now. Those items release their
+    /// capacity immediately and do not block other items.
     pub(crate) fn taken_before(&self, next: u64, answers: Vec<StreamAnswer>, slow: &[SlowItem]) {
         let until = |item: &SlowItem| {
             let wait = Duration::from_millis(u64::from(item.wait_ms)).min(STREAM_WAIT_MAX);
@@ -196,7 +199,7 @@ impl StreamQueue {
         }
     }
 
-    /// The stream is over: whoever waits learns it.
+    /// Closes the stream and fails all waiting callers.
     pub(crate) fn end(&self) {
         self.room.close();
         let mut waiting = self.waiting.lock();
@@ -225,7 +228,7 @@ impl StreamQueue {
     }
 }
 
-/// What an item costs of the queue's room.
+/// Returns the queue capacity that an item uses, in KiB.
 fn kib(bytes: &Bytes) -> u32 {
     u32::try_from(bytes.len().div_ceil(1024)).unwrap_or(u32::MAX).clamp(1, STREAM_QUEUE_KIB_MAX)
 }

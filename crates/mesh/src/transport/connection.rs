@@ -1,4 +1,4 @@
-//! One accepted connection: whether its other end has proved itself, and the socket that closes when it does not.
+//! An inbound connection: its authentication state, and a socket wrapper that enforces the handshake timeout.
 
 use crate::{limits::HANDSHAKE_DEADLINE, transport::secret::NONCE_BYTES};
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ use tokio_util::{
 };
 use tonic::transport::server::Connected;
 
-/// How far a connection has come. It never goes back: a connection says hello once.
+/// The handshake state of a connection. It only moves forward, so each connection has one attempt.
 enum Stage {
     Fresh,
     Challenged([u8; NONCE_BYTES]),
@@ -33,16 +33,16 @@ enum Stage {
     Refused,
 }
 
-/// The other end, as proved.
+/// The role of an authenticated remote node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Caller {
-    /// It asked for the hello only.
+    /// The node named no target, so it may only fetch the hello or request to join.
     Asker,
     /// A node that named this one as its target.
     Peer(NodeId),
 }
 
-/// What is known of one accepted connection; every request on it sees the same one.
+/// The authentication state of an inbound connection, shared by all of its requests.
 pub(crate) struct Session {
     stage: Mutex<Stage>,
     accepted: AtomicBool,
@@ -53,7 +53,7 @@ impl Session {
         Session { stage: Mutex::new(Stage::Fresh), accepted: AtomicBool::new(false) }
     }
 
-    /// Notes the challenge given. `false` when this connection has had one.
+    /// Stores the challenge. Returns false if this connection has already received one.
     pub(crate) fn challenge(&self, nonce: [u8; NONCE_BYTES]) -> bool {
         let mut stage = self.stage.lock();
         let fresh = matches!(*stage, Stage::Fresh);
@@ -63,7 +63,7 @@ impl Session {
         fresh
     }
 
-    /// Takes the challenge that is to be answered; what follows is acceptance or nothing.
+    /// Consumes the open challenge. The connection then counts as rejected unless `accept` is called.
     pub(crate) fn take_challenge(&self) -> Option<[u8; NONCE_BYTES]> {
         let mut stage = self.stage.lock();
         match *stage {
@@ -75,13 +75,13 @@ impl Session {
         }
     }
 
-    /// The other end has proved itself.
+    /// Marks the connection as authenticated.
     pub(crate) fn accept(&self, caller: Caller) {
         *self.stage.lock() = Stage::Accepted(caller);
         self.accepted.store(true, Ordering::Release);
     }
 
-    /// Who the other end is, once proved.
+    /// Returns the remote node's role, or `None` if it is not authenticated.
     pub(crate) fn caller(&self) -> Option<Caller> {
         match *self.stage.lock() {
             Stage::Accepted(caller) => Some(caller),
@@ -94,8 +94,8 @@ impl Session {
     }
 }
 
-/// The socket of an accepted connection. Reading fails once the mesh has ended, when the other end has not proved itself in
-/// time, or when it is to make room.
+/// The socket of an inbound connection. Reads fail after the mesh shuts down, the handshake times out, or the
+/// connection is evicted.
 pub(crate) struct AcceptedStream {
     io: TcpStream,
     session: Arc<Session>,
@@ -139,11 +139,11 @@ impl AsyncRead for AcceptedStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.ended.as_mut().poll(cx).is_ready() {
-            let why = "this node's mesh has ended, or needs the room";
+            let why = "this node's mesh has shut down or reached its connection limit";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, why)));
         }
         if !this.session.is_accepted() && this.expiry.as_mut().poll(cx).is_ready() {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the peer did not prove itself in time")));
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the peer did not authenticate in time")));
         }
         Pin::new(&mut this.io).poll_read(cx, buf)
     }

@@ -1,4 +1,4 @@
-//! The dialling side of a connection: resolve, connect, and prove who is who, before anything else is sent.
+//! Outbound connections: resolves the address, connects, and authenticates both sides before any call is sent.
 
 use crate::{
     config::split_address,
@@ -21,16 +21,16 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-/// How long one address of a name may take to accept a connection.
+/// The connect timeout for each resolved address.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
 
-/// Why a peer was not reached. Nothing was sent.
+/// A failure to open an authenticated connection. No call was sent.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DialError {
-    /// No connection, or it broke before the peer was known.
+    /// The connection failed, or the peer could not be authenticated.
     #[error("{0}")]
     Unreachable(String),
-    /// The peer was reached and refused.
+    /// The peer rejected the handshake.
     #[error("{0}")]
     Refused(String),
 }
@@ -44,15 +44,14 @@ impl From<DialError> for CallError {
     }
 }
 
-/// An authenticated connection.
 pub(crate) struct Dialled {
     pub(crate) channel: Channel,
     /// The peer's hello; empty when a target was named.
     pub(crate) hello: Bytes,
 }
 
-/// Connects to `host:port` and proves who is who: to the node `target`, or to whoever answers in order to hear its
-/// hello. Bounded by the caller.
+/// Connects to `host:port` and authenticates both sides. With a `target`, the remote node must have that id. Without
+/// one, any node is accepted and returns its hello. The caller applies the timeout.
 pub(crate) async fn dial(local: &Local, address: &str, target: Option<NodeId>) -> Result<Dialled, DialError> {
     let unreachable = |e: &dyn fmt::Display| DialError::Unreachable(e.to_string());
     let (host, port) = split_address(address).map_err(|e| unreachable(&e))?;
@@ -62,8 +61,8 @@ pub(crate) async fn dial(local: &Local, address: &str, target: Option<NodeId>) -
     for socket in addresses.into_iter().take(ADDRESSES_PER_DIAL_MAX) {
         if !local.may_reach(socket.ip()) {
             failure = format!(
-                "{socket} is not loopback and this node has no protection: set `secret` in [cluster] or the files of \
-                 [cluster.tls]"
+                "{socket} is not a loopback address and mesh authentication is not configured: set `secret` \
+                 in [cluster] or the files of [cluster.tls]"
             );
             continue;
         }
@@ -96,7 +95,7 @@ async fn connect(local: &Local, host: &str, socket: SocketAddr) -> Result<Channe
     endpoint.connect().await
 }
 
-/// Both steps of the hello. The answer is the peer's hello.
+/// Performs the two-step handshake and returns the peer's hello.
 async fn prove(local: &Local, channel: Channel, target: Option<NodeId>) -> Result<Bytes, DialError> {
     let mut client = MeshClient::new(channel)
         .max_decoding_message_size(HELLO_REPLY_BYTES_MAX)
@@ -104,10 +103,10 @@ async fn prove(local: &Local, channel: Channel, target: Option<NodeId>) -> Resul
     let opening = HelloRequest { version: PROTOCOL_VERSION, claim: None };
     let reply = client.hello(opening).await.map_err(refusal)?.into_inner();
     let Some(hello_reply::Step::Challenge(challenge)) = reply.step else {
-        return Err(DialError::Unreachable("the peer gave no challenge".to_owned()));
+        return Err(DialError::Unreachable("the peer did not send a handshake challenge".to_owned()));
     };
     if challenge.len() != secret::NONCE_BYTES {
-        return Err(DialError::Unreachable("the peer's challenge has a wrong size".to_owned()));
+        return Err(DialError::Unreachable("the peer's challenge has an invalid size".to_owned()));
     }
     let identity = local.identity();
     let mut claim = Claim {
@@ -124,13 +123,13 @@ async fn prove(local: &Local, channel: Channel, target: Option<NodeId>) -> Resul
     let answer = HelloRequest { version: PROTOCOL_VERSION, claim: Some(claim.clone()) };
     let HelloReply { step } = client.hello(answer).await.map_err(refusal)?.into_inner();
     let Some(hello_reply::Step::Welcome(welcome)) = step else {
-        return Err(DialError::Unreachable("the peer gave no welcome".to_owned()));
+        return Err(DialError::Unreachable("the peer did not complete the handshake".to_owned()));
     };
     judge(local, &claim, &challenge, &welcome)?;
     Ok(welcome.hello)
 }
 
-/// Whether the peer has proved itself too, and is the one that was called.
+/// Verifies that the peer knows the cluster secret and is the intended target.
 fn judge(local: &Local, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> Result<(), DialError> {
     let proved = match &local.secret {
         Some(secret) => secret.accepts_welcome(claim, challenge, welcome),
@@ -156,7 +155,8 @@ fn refusal(status: Status) -> DialError {
     }
 }
 
-/// What a status says, fit for a log: short, and on one line whoever wrote it.
+/// Formats a gRPC status for logging. The text may come from a peer, so it is truncated and stripped of control
+/// characters.
 pub(crate) fn sentence(status: &Status) -> String {
     let mut text = match status.source() {
         Some(cause) => format!("{}: {}", status.message(), with_causes(cause)),
@@ -181,16 +181,15 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// The reason for ending a link on which a peer speaks another version.
+/// Fails with an error message if the peer uses a different protocol version.
 pub(crate) fn check_version(version: u32) -> Result<(), String> {
     if version == PROTOCOL_VERSION { Ok(()) } else { Err(version_refusal(version)) }
 }
 
-/// The sentence for a version this program does not speak.
 pub(crate) fn version_refusal(version: u32) -> String {
     format!(
-        "the peer speaks version {version} of the mesh protocol and this node version {PROTOCOL_VERSION}: run releases \
-         on both that know a common one"
+        "the peer uses version {version} of the mesh protocol but this node uses version {PROTOCOL_VERSION}: \
+         run releases that support the same version on both nodes"
     )
 }
 

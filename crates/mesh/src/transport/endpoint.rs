@@ -1,4 +1,4 @@
-//! The accepting side: the door that lets nothing but hello pass before the proof, and the calls behind it.
+//! The gRPC server of the mesh. A connection may call only the hello RPC until it has authenticated.
 
 use crate::{
     join,
@@ -40,7 +40,7 @@ use tonic::{Request, Response, Status, Streaming, body::Body, codegen::BoxFuture
 const HELLO_PATH: &str = "/rollcall.mesh.v1.Mesh/Hello";
 const JOIN_PATH: &str = "/rollcall.mesh.v1.Mesh/Join";
 
-/// Decides by connection and path before anything is decoded, so that the large messages are for peers only.
+/// Routes requests by path and authentication state before decoding them, so that only peers can send large messages.
 #[derive(Clone)]
 pub(crate) struct Door {
     hello: MeshServer<Endpoint>,
@@ -75,35 +75,35 @@ impl Service<http::Request<Body>> for Door {
             return self.hello.call(request);
         }
         match request.extensions().get::<Arc<Session>>().and_then(|session| session.caller()) {
-            // As small as a hello, so its bounds serve for both.
+            // Join messages are small, so they use the size limits of the hello RPC.
             Some(_) if request.uri().path() == JOIN_PATH => self.hello.call(request),
             Some(Caller::Peer(_)) => self.links.call(request),
             Some(Caller::Asker) | None => {
-                let refusal = Status::unauthenticated("this connection has not said hello as a peer");
+                let refusal = Status::unauthenticated("this connection is not authenticated as a peer");
                 Box::pin(async move { Ok(refusal.into_http()) })
             }
         }
     }
 }
 
-/// What tonic wants of a stream of answers.
+/// Wraps a batch in the `Result` that tonic requires for the items of a response stream.
 type ToResult = fn(FrameBatch) -> Result<FrameBatch, Status>;
 
-/// The calls.
+/// Implements the RPCs of the mesh service.
 pub(crate) struct Endpoint {
     links: Arc<Links>,
 }
 
 fn session<T>(request: &Request<T>) -> Result<Arc<Session>, Status> {
     let session = request.extensions().get::<Arc<Session>>().cloned();
-    session.ok_or_else(|| Status::internal("the connection is not known"))
+    session.ok_or_else(|| Status::internal("the request has no connection state"))
 }
 
-/// The peer of a connection that the door has let through.
+/// Returns the node id of the authenticated peer that sent the request.
 fn peer<T>(request: &Request<T>) -> Result<NodeId, Status> {
     match session(request)?.caller() {
         Some(Caller::Peer(node)) => Ok(node),
-        Some(Caller::Asker) | None => Err(Status::unauthenticated("this connection has not said hello as a peer")),
+        Some(Caller::Asker) | None => Err(Status::unauthenticated("this connection is not authenticated as a peer")),
     }
 }
 
@@ -122,14 +122,14 @@ impl MeshService for Endpoint {
             None => {
                 let nonce = secret::nonce();
                 if !session.challenge(nonce) {
-                    return Err(Status::failed_precondition("this connection has said hello already"));
+                    return Err(Status::failed_precondition("the handshake has already started on this connection"));
                 }
                 hello_reply::Step::Challenge(Bytes::copy_from_slice(&nonce))
             }
             Some(claim) => {
                 let challenge = session.take_challenge();
                 let challenge =
-                    challenge.ok_or_else(|| Status::failed_precondition("no challenge is open on this connection"))?;
+                    challenge.ok_or_else(|| Status::failed_precondition("this connection has no pending challenge"))?;
                 let (caller, welcome) = self.welcome(&claim, &challenge).inspect_err(|refusal| {
                     self.links.local.metrics.rejected.increment(1);
                     self.links.local.log_refusal(refusal.message());
@@ -143,7 +143,7 @@ impl MeshService for Endpoint {
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
         if session(&request)?.caller().is_none() {
-            return Err(Status::unauthenticated("this connection has not said hello"));
+            return Err(Status::unauthenticated("this connection is not authenticated"));
         }
         join::answer(&self.links.local, request.into_inner()).await.map(Response::new)
     }
@@ -181,30 +181,32 @@ impl MeshService for Endpoint {
 }
 
 impl Endpoint {
-    /// Judges a claim. Until the proof holds, the refusal reveals nothing of this node.
+    /// Verifies the caller's handshake and builds the response. Errors reveal no details of this node until the caller
+    /// has proved that it knows the secret.
     fn welcome(&self, claim: &Claim, challenge: &[u8]) -> Result<(Caller, Welcome), Status> {
         let local = &self.links.local;
         match &local.secret {
             Some(secret) if claim.proof.is_empty() && !secret.accepts_claim(claim, challenge) => {
                 return Err(Status::unauthenticated(
-                    "this cluster has a secret and the caller has none: set `secret` in [cluster] alike on all nodes",
+                    "this cluster has a secret and the caller has none: set `secret` in [cluster] to the same \
+                     value on all nodes",
                 ));
             }
             Some(secret) if !secret.accepts_claim(claim, challenge) => {
                 return Err(Status::unauthenticated(
-                    "the cluster secret differs: set `secret` in [cluster] alike on all nodes",
+                    "the cluster secret differs: set `secret` in [cluster] to the same value on all nodes",
                 ));
             }
             None if !claim.proof.is_empty() => {
                 return Err(Status::unauthenticated(
-                    "the caller has a cluster secret and this node has none: set `secret` in [cluster] alike on all \
-                     nodes",
+                    "the caller has a cluster secret and this node has none: set `secret` in [cluster] to the \
+                     same value on all nodes",
                 ));
             }
             Some(_) | None => {}
         }
         if claim.nonce.len() != secret::NONCE_BYTES {
-            return Err(Status::invalid_argument("the caller's challenge has a wrong size"));
+            return Err(Status::invalid_argument("the caller's challenge has an invalid size"));
         }
         if claim.cluster_name.len() > CLUSTER_NAME_BYTES_MAX || claim.cluster_id.len() > CLUSTER_NAME_BYTES_MAX {
             return Err(Status::invalid_argument("the caller's cluster name or id is too long"));
@@ -249,39 +251,40 @@ impl Endpoint {
     }
 }
 
-/// A caller that wants more than the hello must know whom it calls, and be known itself.
+/// Validates a caller that wants a link. It must have its own node id, belong to this cluster and name this node as its
+/// target.
 fn link_caller(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, Status> {
     let Some(identity) = identity else {
         return Err(Status::unavailable("this node has no id yet: it is still joining"));
     };
     if claim.target != identity.me.0 {
         return Err(Status::failed_precondition(format!(
-            "this is node {}, not node {}: the address has moved",
+            "this is node {}, not node {}: the address now belongs to a different node",
             identity.me, claim.target
         )));
     }
     if claim.cluster_id != identity.cluster_id {
         return Err(Status::failed_precondition(format!(
-            "this node belongs to the cluster with id {}, the caller to none",
+            "this node belongs to the cluster with id {}, but the caller sent no cluster id",
             identity.cluster_id
         )));
     }
     if claim.node == 0 || claim.node == identity.me.0 {
         return Err(Status::failed_precondition(format!(
-            "the caller claims node id {}, which it cannot have",
+            "the caller's node id {} is invalid: it is 0 or this node's own id",
             claim.node
         )));
     }
     Ok(Caller::Peer(NodeId(claim.node)))
 }
 
-/// Gives the peer's answers to those who wait, for as long as its connection lasts.
+/// Registers a return link and processes the peer's responses until the connection closes.
 async fn hold_return_link(links: Arc<Links>, peer: NodeId, link: Arc<Link>, answers: Streaming<FrameBatch>) {
     links.returns.enter(peer, &link);
     links.look_at(peer);
     let received = links.local.ended.run_until_cancelled(link.receive_all(answers)).await;
-    let why = received.unwrap_or_else(|| "this node's mesh has ended".to_owned());
-    // In this order: who learns of a failed call finds the link down.
+    let why = received.unwrap_or_else(|| "this node's mesh has shut down".to_owned());
+    // Unregister the link first, so that a caller whose call fails does not see it as up.
     links.returns.leave(peer, &link);
     links.look_at(peer);
     link.end(&why);

@@ -1,5 +1,5 @@
-//! Accepting peers: the listener, the bound on connections, and the server that runs on them. With renewed
-//! certificates a new server takes the listener over, while links of the old one go on.
+//! Accepts peer connections up to a limit and runs the gRPC server on them. When certificates are renewed, a new server
+//! takes over the listener and the old server's links stay open.
 
 use crate::{
     config::MeshTls,
@@ -16,10 +16,7 @@ use std::{io, sync::Arc};
 use tokio::net::TcpListener;
 use tonic::transport::Server;
 
-/// A server with the settings of the mesh.
-///
-/// # Errors
-/// When the certificates cannot be used.
+/// Builds the gRPC server. Fails if the certificates are invalid.
 pub(crate) fn server(local: &Local) -> Result<Server, tonic::transport::Error> {
     let server = Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -34,15 +31,12 @@ pub(crate) fn server(local: &Local) -> Result<Server, tonic::transport::Error> {
     }
 }
 
-/// Whether certificates can be used.
-///
-/// # Errors
-/// What is wrong with them.
+/// Checks that the certificates form a valid server TLS configuration.
 pub(crate) fn check(files: &MeshTls) -> Result<(), tonic::transport::Error> {
     Server::builder().tls_config(tls::server(files)).map(|_| ())
 }
 
-/// Accepts and serves until the mesh ends.
+/// Accepts and serves connections until the mesh shuts down.
 pub(crate) async fn run(links: Arc<Links>, listener: TcpListener, first: Server) {
     let listener = Arc::new(listener);
     let room = Arc::<Room>::default();
@@ -57,7 +51,7 @@ pub(crate) async fn run(links: Arc<Links>, listener: TcpListener, first: Server)
         );
         links.local.tasks.spawn(async move {
             if let Err(error) = serving.await {
-                tracing::error!(%error, "the mesh server ended");
+                tracing::error!(%error, "the mesh server failed");
             }
         });
         server = loop {
@@ -77,8 +71,8 @@ pub(crate) async fn run(links: Arc<Links>, listener: TcpListener, first: Server)
     }
 }
 
-/// Accepted connections, as many at once as there is room for. It never fails: what a single accept brings must not
-/// end the listener.
+/// Returns the stream of accepted connections, subject to the connection limit. Accept errors are logged and retried,
+/// so they never stop the listener.
 fn incoming(
     links: Arc<Links>,
     listener: Arc<TcpListener>,
@@ -90,7 +84,7 @@ fn incoming(
             match listener.accept().await {
                 Ok((socket, _)) => break socket,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a peer");
+                    tracing::warn!(%error, "cannot accept a peer connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

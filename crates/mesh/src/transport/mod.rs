@@ -1,4 +1,4 @@
-//! Connections: dialled, accepted, authenticated.
+//! Dials, accepts and authenticates connections between nodes.
 
 pub(crate) mod connection;
 pub(crate) mod dial;

@@ -1,14 +1,11 @@
-//! From a host name to its addresses.
+//! Host name resolution.
 
 use std::{fmt, io, net::SocketAddr};
 
-/// Finds the addresses of a host. Asked anew at every dial: nothing of an answer is kept.
+/// Resolves host names. The mesh calls it on every dial and does not cache the results.
 #[async_trait::async_trait]
 pub trait Resolve: fmt::Debug + Send + Sync + 'static {
-    /// The addresses of `host`, each with the port to dial, best first.
-    ///
-    /// # Errors
-    /// When the name cannot be resolved now.
+    /// Returns the socket addresses of `host` in order of preference.
     async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>>;
 }
 

@@ -1,9 +1,9 @@
-//! The cluster secret: what is proved with it, and how a proof is checked. The secret itself never leaves this module.
+//! Creates and verifies handshake proofs based on the cluster secret. The secret never leaves this module.
 //!
-//! A proof is HMAC-SHA256 (RFC 2104) over a purpose, the protocol version, both challenges and all that was claimed,
-//! each part with its length before it. The purposes differ by direction, so that no proof can be turned around, and
-//! the node that is called is part of it, so that a proof given to one node opens no other. Nothing is encrypted: who
-//! can change what passes on the wire can take a proved connection over. Only TLS helps against that.
+//! A proof is an HMAC-SHA256 (RFC 2104) over a purpose label, the protocol version, both challenges and all handshake
+//! fields, each prefixed with its length. The label differs by direction, which prevents reflection. The target node id
+//! is included, so a proof for one node is invalid on any other. Traffic is not encrypted: an attacker who can modify
+//! it can hijack an authenticated connection. Only TLS prevents that.
 
 use hmac::{Hmac, Mac};
 use rand::RngCore as _;
@@ -13,20 +13,20 @@ use sha2::{Digest as _, Sha256};
 /// Size of a challenge in bytes.
 pub(crate) const NONCE_BYTES: usize = 32;
 
-/// Block size of SHA-256 in bytes, which is the key size HMAC pads to.
+/// The SHA-256 block size, to which HMAC pads its key.
 const BLOCK_BYTES: usize = 64;
 
 const CALLER: &[u8] = b"rollcall mesh: the caller proves";
 const CALLEE: &[u8] = b"rollcall mesh: the callee proves";
 
-/// A random challenge.
+/// Generates a random challenge.
 pub(crate) fn nonce() -> [u8; NONCE_BYTES] {
     let mut bytes = [0; NONCE_BYTES];
     rand::rng().fill_bytes(&mut bytes);
     bytes
 }
 
-/// The key made of the configured secret.
+/// The HMAC key derived from the cluster secret.
 #[derive(Clone)]
 pub(crate) struct Secret(Hmac<Sha256>);
 
@@ -38,22 +38,22 @@ impl Secret {
         Secret(Hmac::new(&key.into()))
     }
 
-    /// The caller's proof for its claim (whose proof field does not count).
+    /// Computes the caller's proof over its handshake fields, excluding `proof`.
     pub(crate) fn prove_claim(&self, claim: &Claim, challenge: &[u8]) -> Vec<u8> {
         self.over_claim(CALLER, claim, challenge).finalize().into_bytes().to_vec()
     }
 
-    /// Whether the claim's proof holds. Takes the same time for every wrong proof.
+    /// Verifies the caller's proof in constant time.
     pub(crate) fn accepts_claim(&self, claim: &Claim, challenge: &[u8]) -> bool {
         self.over_claim(CALLER, claim, challenge).verify_slice(&claim.proof).is_ok()
     }
 
-    /// The callee's proof for its answer to a claim (the proof fields do not count).
+    /// Computes the callee's proof over both handshake messages, excluding their `proof` fields.
     pub(crate) fn prove_welcome(&self, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> Vec<u8> {
         self.over_welcome(claim, challenge, welcome).finalize().into_bytes().to_vec()
     }
 
-    /// Whether the answer's proof holds. Takes the same time for every wrong proof.
+    /// Verifies the callee's proof in constant time.
     pub(crate) fn accepts_welcome(&self, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> bool {
         self.over_welcome(claim, challenge, welcome).verify_slice(&welcome.proof).is_ok()
     }
@@ -80,7 +80,7 @@ impl Secret {
     }
 }
 
-/// The length first: no two lists of parts give the same bytes.
+/// Adds a length-prefixed field to the MAC, so that different field lists never produce the same input.
 fn part(mac: &mut Hmac<Sha256>, bytes: &[u8]) {
     mac.update(&u64::try_from(bytes.len()).unwrap_or(u64::MAX).to_be_bytes());
     mac.update(bytes);

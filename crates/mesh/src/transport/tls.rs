@@ -1,16 +1,16 @@
-//! Certificates as tonic takes them.
+//! Converts the mesh certificates into tonic TLS configurations.
 
 use crate::config::MeshTls;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity, ServerTlsConfig};
 
-/// What the accepting side shows and demands.
+/// Returns the server configuration, which requires a client certificate signed by the CA.
 pub(crate) fn server(files: &MeshTls) -> ServerTlsConfig {
     ServerTlsConfig::new()
         .identity(Identity::from_pem(&files.cert, &files.key))
         .client_ca_root(Certificate::from_pem(&files.ca))
 }
 
-/// What the dialling side shows and demands of a host.
+/// Returns the client configuration, which requires a server certificate for `host` signed by the CA.
 pub(crate) fn client(files: &MeshTls, host: &str) -> ClientTlsConfig {
     ClientTlsConfig::new()
         .identity(Identity::from_pem(&files.cert, &files.key))

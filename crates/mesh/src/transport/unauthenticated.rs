@@ -1,5 +1,5 @@
-//! Accepted connections whose other end has not proved itself: the oldest are asked to make room, so that a flood of sockets
-//! that say nothing keeps no peer out.
+//! Limits inbound connections. At the limit, the oldest unauthenticated connections are evicted, so that a flood of
+//! idle sockets cannot lock out peers.
 
 use crate::{
     limits::{CONNECTIONS_MAX, STAY_AT_LEAST},
@@ -17,10 +17,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Room for connections, and who is in it without a proof.
+/// Enforces the connection limit and tracks the connections that have not authenticated.
 pub(crate) struct Room {
     places: Arc<Semaphore>,
-    /// The oldest first.
+    /// Ordered from oldest to newest.
     unproved: Mutex<VecDeque<Unauthenticated>>,
 }
 
@@ -31,7 +31,7 @@ struct Unauthenticated {
 }
 
 impl Unauthenticated {
-    /// It is still there, and has nothing proved.
+    /// Returns true if the connection is still open and unauthenticated.
     fn waits(&self) -> bool {
         !self.leave.is_cancelled() && self.session.upgrade().is_some_and(|session| !session.is_accepted())
     }
@@ -48,7 +48,8 @@ impl Room {
         Room { places: Arc::new(Semaphore::new(places)), unproved: Mutex::default() }
     }
 
-    /// A place, as soon as there is one. `None` once there is no room any more at all.
+    /// Waits for a connection permit, evicting unauthenticated connections if necessary. Returns `None` if the
+    /// semaphore is closed.
     pub(crate) async fn place(&self) -> Option<OwnedSemaphorePermit> {
         if let Ok(place) = Arc::clone(&self.places).try_acquire_owned() {
             return Some(place);
@@ -63,7 +64,7 @@ impl Room {
         }
     }
 
-    /// Somebody came in. `leave` closes the connection.
+    /// Registers a new connection. Cancelling the token closes it.
     pub(crate) fn entered(&self, session: &Arc<Session>, leave: CancellationToken) {
         let mut unproved = self.unproved.lock();
         while unproved.front().is_some_and(|one| !one.waits()) {
@@ -72,7 +73,8 @@ impl Room {
         unproved.push_back(Unauthenticated { since: Instant::now(), session: Arc::downgrade(session), leave });
     }
 
-    /// Asks the oldest one to leave if it has had its time. How long to wait before the next look.
+    /// Evicts the oldest unauthenticated connection if its grace period is over. Returns the delay until the next
+    /// check.
     fn ask_the_oldest(&self) -> Duration {
         let mut unproved = self.unproved.lock();
         while let Some(oldest) = unproved.front() {

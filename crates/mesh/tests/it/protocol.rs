@@ -123,14 +123,14 @@ async fn a_call_is_relayed_of_a_member_to_a_member_and_never_again() {
         reply::Result::NotPassedOn(sentence) => assert!(sentence.contains(why), "{sentence}"),
         other => panic!("{other:?}"),
     };
-    not_passed_on(ask(envelope(Kind::Relay, 3, ECHO)).await, "no member");
+    not_passed_on(ask(envelope(Kind::Relay, 3, ECHO)).await, "not a known member");
     node.mesh.set_peers(members(&[3, 7]));
     for kind in [Kind::Relay, Kind::Relayed, Kind::Reach] {
         not_passed_on(ask(envelope(Kind::Relay, 3, kind.number())).await, "envelope");
     }
     not_passed_on(ask(Request { relayed: None, ..envelope(Kind::Relay, 3, ECHO) }).await, "envelope");
-    not_passed_on(ask(envelope(Kind::Relay, 99, ECHO)).await, "no peer");
-    not_passed_on(ask(envelope(Kind::Relay, 7, ECHO)).await, "no peer");
+    not_passed_on(ask(envelope(Kind::Relay, 99, ECHO)).await, "not a peer");
+    not_passed_on(ask(envelope(Kind::Relay, 7, ECHO)).await, "not a peer");
     // Why there is no link depends on how far the dialling has come.
     not_passed_on(ask(envelope(Kind::Relay, 3, ECHO)).await, "");
 
@@ -338,7 +338,7 @@ async fn snapshots_that_do_not_keep_their_word_are_refused() {
         let refusal = client.install_snapshot(futures_util::stream::iter(chunks.clone())).await;
         assert_eq!(refusal.unwrap_err().code(), Code::InvalidArgument, "{} chunks", chunks.len());
     }
-    for (head, words) in [(head(1, 1 << 40), "more than this node takes"), (head(99, 0), "version 99")] {
+    for (head, words) in [(head(1, 1 << 40), "exceeds this node's limit"), (head(99, 0), "version 99")] {
         let mut client = peer_client(&node).await;
         let reply = client.install_snapshot(futures_util::stream::iter([head])).await.unwrap().into_inner();
         let Some(snapshot_reply::Result::Refused(why)) = reply.result else { panic!("{reply:?}") };

@@ -52,7 +52,7 @@ async fn a_wrong_or_missing_secret_is_refused_both_ways() {
     refused(&first, &bare, "the caller has a cluster secret and this node has none").await;
     for (from, to, peer) in [(&first, &second, 2), (&second, &first, 1), (&bare, &first, 1), (&first, &bare, 3)] {
         from.mesh.set_peers(BTreeMap::from([(NodeId(peer), to.address())]));
-        until_call_says(from, peer, "alike on all nodes", &mut String::new()).await;
+        until_call_says(from, peer, "to the same value on all nodes", &mut String::new()).await;
         assert!(!from.mesh.is_connected(NodeId(peer)));
     }
 }

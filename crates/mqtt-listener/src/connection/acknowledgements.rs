@@ -1,25 +1,24 @@
-//! Acknowledgements that wait for a client's own messages: what it published and subscribes to itself comes to it before
-//! the packet that ends the handshake, as clients in the field expect. What does not belong here: verdicts that are not in
-//! (`verdicts.rs`).
+//! Defers PUBACK and PUBCOMP until the messages queued for the client are sent. A client that subscribes to its own
+//! topic then receives its message before the final acknowledgement, as existing clients expect.
 
 use rollcall_session::Outgoing;
 use std::collections::VecDeque;
 
-/// Acknowledgements that may wait before nothing more is read from the client.
+/// Reading from the client pauses when this many acknowledgements are deferred.
 const WAITING_MAX: usize = 1024;
 
-/// The queue, oldest first.
+/// Deferred acknowledgements, oldest first.
 #[derive(Default)]
 pub(crate) struct Acknowledgements(VecDeque<Outgoing>);
 
 impl Acknowledgements {
-    /// Nothing is to be read from the client until some are sent.
+    /// Returns true if reading from the client must pause until some acknowledgements are sent.
     pub(crate) fn are_too_many(&self) -> bool {
         self.0.len() >= WAITING_MAX
     }
 
-    /// Whether this packet waits from now on: one that ends a handshake, while messages are owed or others wait already,
-    /// since they keep their order (MQTT-4.6.0-2).
+    /// Defers a PUBACK or PUBCOMP if messages are pending for the client, or if earlier acknowledgements are deferred
+    /// (MQTT-4.6.0-2 requires their order). Returns true if the packet was deferred.
     pub(crate) fn postpone(&mut self, outgoing: &Outgoing, owes_messages: impl FnOnce() -> bool) -> bool {
         let ends_handshake = matches!(outgoing, Outgoing::PubAck(..) | Outgoing::PubComp(..));
         let waits = ends_handshake && (!self.0.is_empty() || owes_messages());
@@ -33,7 +32,7 @@ impl Acknowledgements {
         self.0.is_empty()
     }
 
-    /// The oldest.
+    /// Removes the oldest acknowledgement.
     pub(crate) fn pop(&mut self) -> Option<Outgoing> {
         let oldest = self.0.pop_front();
         if self.0.is_empty() {

@@ -1,4 +1,5 @@
-//! The exchange of AUTH packets on one connection: the authenticator is asked while all else goes on.
+//! Enhanced authentication (AUTH packets) on one connection. The authenticator runs without blocking the connection's
+//! other work.
 
 use crate::{connection::Engine, refused::Asking};
 use rollcall_broker::{self as broker, Authenticated, Exchange};
@@ -9,13 +10,11 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-/// How far an exchange is.
+/// The state of an AUTH exchange.
 pub(crate) enum Authentication {
-    /// The authenticator is asked.
     Asked(Pin<Box<dyn Future<Output = Authenticated> + Send>>),
-    /// The client is to answer.
     Waits(Exchange),
-    /// The account of the CONNECT that follows is known.
+    /// The exchange has authenticated the user; the CONNECT is admitted next.
     Proved(broker::Proved),
 }
 
@@ -35,7 +34,7 @@ impl Engine {
         }
     }
 
-    /// The client answered.
+    /// Passes the client's response to the authenticator.
     pub(crate) fn continue_authentication(&mut self, data: Vec<u8>) {
         if let Some(Authentication::Waits(exchange)) = self.authentication.take().map(|boxed| *boxed) {
             self.ask(exchange, data);
@@ -46,7 +45,7 @@ impl Engine {
         self.authentication = Some(Box::new(Authentication::Asked(Box::pin(exchange.step(data)))));
     }
 
-    /// The account that an exchange has proved, for the CONNECT that it belongs to.
+    /// Takes the user that the AUTH exchange authenticated, to admit the CONNECT that started the exchange.
     pub(crate) fn take_proved(&mut self) -> Option<broker::Proved> {
         match self.authentication.take().map(|boxed| *boxed) {
             Some(Authentication::Proved(account)) => Some(account),
@@ -55,7 +54,7 @@ impl Engine {
     }
 }
 
-/// The authenticator's answer, once it is in.
+/// Polls the authenticator for the result of the current step.
 pub(crate) fn poll_answer(
     authentication: &mut Option<Box<Authentication>>,
     is_open: bool,

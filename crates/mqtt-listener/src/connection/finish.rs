@@ -1,5 +1,5 @@
-//! The end of a connection: farewell, close, release, and what is still owed to the client's session. Where the client has
-//! said that it leaves, the release comes before the close.
+//! Ends a connection: sends the final packet, closes the socket, releases the claim and reports late publish outcomes
+//! to the session. If the client sent DISCONNECT, the claim is released before the socket closes.
 
 use crate::{
     connection::{Engine, pending_step::PendingStep, verdicts::Verdicts},
@@ -12,18 +12,19 @@ use rollcall_types::DisconnectReason;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long the end of a client that has left may take to be committed before its socket is closed all the same.
+/// How long the socket stays open after a client's DISCONNECT while the release of the claim is committed.
 const RELEASE_LIMIT: Duration = Duration::from_secs(2);
 
-/// How long a farewell may take to be flushed before the socket is dropped.
+/// How long the final packet may take to flush before the socket is dropped.
 const CLOSE_LIMIT: Duration = Duration::from_millis(1500);
 
 impl Engine {
-    /// Farewell, close, then release; never the reverse, unless the client has left. Verdicts of QoS 2 publishes that come
-    /// after that are for the client's next connection.
+    /// Sends the final packet, closes the socket, then releases the claim. The release comes first only if the client
+    /// sent DISCONNECT. Outcomes of QoS 2 publishes that arrive later are stored for the client's next connection.
     pub(crate) async fn finish(mut self, ending: Ending) {
         let was_open = !self.outbound.io.is_closed();
-        // Others may stand in line behind it. What waited reached nobody and is a new message when it comes again.
+        // Fail the throttled publish, because others may be queued behind it. It reached no subscriber, so a
+        // retransmission counts as a new message.
         if let Some(receipt) = self.slowed.take().and_then(|slowed| slowed.receipt())
             && let Some(connection) = self.outbound.connection()
         {
@@ -57,7 +58,7 @@ impl Engine {
             Some(connection) => {
                 let (first, verdicts) = (self.first.take(), std::mem::take(&mut self.verdicts));
                 let broker = self.broker.clone();
-                // The socket is counted out before anything is waited for.
+                // Remove the socket from the count of open sockets before waiting.
                 drop(self);
                 settle(&broker, &connection, verdicts).await;
                 if let Some(PendingStep::Publish { receipt: Some(receipt), steps, .. }) = first.map(|first| *first) {
@@ -72,9 +73,10 @@ impl Engine {
         }
     }
 
-    /// The client has said that it leaves, and nothing passes over its socket any more. Whoever sees the close may connect
-    /// anywhere at once, and that claim must find this one ended, or it would publish the will as that of a displaced
-    /// connection (MQTT-3.14.4-3). Why not always so: `docs/concepts/messages.md`.
+    /// Releases the claim after the client's DISCONNECT, before the socket closes. A client that sees the close may
+    /// reconnect to any node at once. Its new claim must find this one ended, or it would count as a takeover and
+    /// publish the will (MQTT-3.14.4-3). `docs/concepts/messages.md` explains why other disconnects close the socket
+    /// first.
     async fn release_first(&mut self, held: HeldClaim, reason: DisconnectReason) {
         self.closing.forget_earlier();
         let has_lease = held.connection().has_lease();
@@ -82,7 +84,7 @@ impl Engine {
             tokio::select! {
                 biased;
                 () = self.closing.closing() => {}
-                // Without an answer the release is still under way.
+                // After a timeout the release continues in the background.
                 _ = timeout(RELEASE_LIMIT, released) => {}
             }
         }

@@ -1,5 +1,5 @@
-//! The engine of one connection: feeds the pure machine with what happens and carries out what it says. What it waits for
-//! is `waiting.rs`.
+//! The engine of one connection: passes events to the I/O-free protocol state machine and executes its effects.
+//! `waiting.rs` polls for the events.
 
 pub(crate) mod acknowledgements;
 pub(crate) mod authentication;
@@ -30,48 +30,49 @@ use rollcall_session::{ConnectRequest, Connection, Effect, Ending, Event, Order,
 use rollcall_types::BootTime;
 use std::{collections::VecDeque, future::poll_fn, sync::Arc};
 
-/// One connection with all that belongs to it. Dropped in this order: the socket before the claim, the count last.
+/// Owns the state of one connection. The field order is the drop order: the socket, then the claim, then the entry in
+/// the count of open sockets.
 pub(crate) struct Engine {
     pub(crate) outbound: Outbound,
     pub(crate) closed: SocketClosed,
     pub(crate) session: Connection,
     pub(crate) timer: Timer,
     pub(crate) slowed: Option<Box<Slowed>>,
-    /// How often the waiting publish has found a queue full.
+    /// How often the throttled publish was rejected by a full queue.
     pub(crate) queue_full_retries: u8,
-    /// Since when nothing is read from the client, whatever it sends.
+    /// When reading from the client was paused; `None` while the client is being read.
     pub(crate) unread_since: Option<BootTime>,
     pub(crate) first: Option<Box<PendingStep>>,
-    /// While a SUBSCRIBE is not answered.
+    /// Set while a SUBSCRIBE is in progress.
     holding_back: Option<HoldingBack>,
     pub(crate) verdicts: Verdicts,
     pub(crate) acknowledgements: Acknowledgements,
-    /// Packets of the session sent since anything else was looked at.
+    /// The number of consecutive session packets sent without polling other event sources.
     pub(crate) sent_in_a_row: u8,
     pub(crate) held: Option<HeldClaim>,
     pub(crate) socket: OpenSocket,
-    /// The socket makes room for others.
+    /// Whether the socket was evicted before CONNACK to free capacity for new sockets.
     pub(crate) is_crowded_out: bool,
     pub(crate) closing: ClosingSignal,
     pub(crate) peer: Peer,
     pub(crate) broker: Arc<Broker>,
-    /// Of a client that named a method.
+    /// Set only for a client that specified an authentication method.
     pub(crate) authentication: Option<Box<Authentication>>,
-    /// Who asks to be let in, until that is decided.
+    /// The client id and username of a connecting client, kept until admission is decided.
     pub(crate) asking: Option<Box<Asking>>,
 }
 
-/// What follows from an event, once all that needs no waiting is done.
+/// What the engine does next, after it has executed all synchronous effects of an event.
 enum Step {
     /// Wait for the next event.
     Wait,
-    /// Ask to be let in; the answer is the next event.
+    /// Request admission from the broker; the result is the next event.
     Admit(Box<ConnectRequest>),
-    /// End.
+    /// Close the connection.
     End(Ending),
 }
 
-/// What a connection is made of.
+/// The arguments of [`Engine::new`].
 pub(crate) struct Dependencies {
     pub(crate) outbound: Outbound,
     pub(crate) closed: SocketClosed,
@@ -108,8 +109,8 @@ impl Engine {
         }
     }
 
-    /// Serves the connection to its end. What is awaited once in a connection's life is boxed, so that an idle one is
-    /// small: the task keeps room for the largest thing it ever waits for in place.
+    /// Serves the connection until it ends. Futures that run only once are boxed to keep idle connections small,
+    /// because a task is as large as the largest future that it awaits inline.
     pub(crate) async fn run(mut self) {
         self.rearm();
         let mut event = Box::pin(self.before_connack()).await;
@@ -140,13 +141,15 @@ impl Engine {
         if self.broker.sockets.is_draining() { Order::Shutdown } else { Order::NodeLost }
     }
 
-    /// One event and all that follows from it. While a subscription is made, live messages wait for what is retained.
+    /// Processes one event and its effects. During a SUBSCRIBE, live messages are held back until the retained messages
+    /// are sent.
     fn step(&mut self, event: Event) -> Step {
         if matches!(event, Event::Packet(Packet::Subscribe(_))) {
             self.holding_back = self.outbound.connection().map(|connection| HoldingBack::new(&self.broker, connection));
         }
         let step = self.carry_out(event);
-        // One that is being announced goes on: what is retained is asked for with the SUBACK.
+        // Keep the hold while the subscription is announced to other nodes: retained messages are requested only with
+        // the SUBACK.
         if !matches!(self.first.as_deref(), Some(PendingStep::Subscribe { .. })) {
             self.holding_back = None;
         }
@@ -159,7 +162,7 @@ impl Engine {
         while let Some(effect) = effects.pop_front() {
             let next = match effect {
                 Effect::End(ending) => return Step::End(ending),
-                // The machine asks for nothing after it.
+                // The state machine emits no effect after `Admit`.
                 Effect::Admit(request) => return Step::Admit(request),
                 Effect::LimitReached(limit) => {
                     self.broker.publisher.limit_reached(limit);
@@ -203,7 +206,8 @@ impl Engine {
                     let is_held = session.is_some();
                     (self.session.handle(event, session, now), is_held)
                 });
-                // A later connection has the session, or another node asks for it: the verdict is still owed to that.
+                // The session has moved to a newer connection or is being handed over to another node. It still needs
+                // the outcome.
                 if let Some((receipt, verdict)) = verdict.filter(|_| !is_held) {
                     self.broker.publisher.settle_late(connection, receipt, verdict);
                 }
@@ -213,9 +217,9 @@ impl Engine {
         }
     }
 
-    /// Waits for the claim, while the node does not close and the socket is open, or the client has said more behind its
-    /// CONNECT: it need not wait for CONNACK (MQTT 5.0, 3.1.4). Giving up drops the claim's future,
-    /// and the store releases what may come of it.
+    /// Waits for the claim. Aborts if the node closes its sockets, or if the client is gone and no packets are buffered
+    /// after its CONNECT (a client need not wait for CONNACK: MQTT 5.0, 3.1.4). Aborting drops the claim's future, and
+    /// the presence store releases the claim if it is still granted.
     async fn admit(&mut self, request: Box<ConnectRequest>) -> Event {
         let proved = self.take_proved();
         self.asking = Some(Box::new(Asking::from(&*request)));
@@ -248,13 +252,13 @@ impl Engine {
         }
     }
 
-    /// Why the gate is shut: an order to end, or else the lease.
+    /// Returns the event for a closed gate: the broker's close reason if there is one, otherwise loss of the lease.
     fn shut(&self) -> Event {
         let ordered = self.outbound.connection().and_then(|connection| connection.ordered());
         Event::Order(ordered.unwrap_or(Order::NodeLost))
     }
 
-    /// Sends a packet, or keeps it until the client has its own messages.
+    /// Sends a packet. A PUBACK or PUBCOMP may be deferred until the client's pending messages are sent.
     pub(crate) fn send(&mut self, outgoing: &Outgoing) -> Option<Event> {
         let connection = self.outbound.connection();
         let owes_messages = || connection.is_some_and(|connection| connection.owes_messages());
@@ -266,7 +270,8 @@ impl Engine {
             && code.byte() >= 0x80
             && self.session.is_slowed_by_not_reading()
         {
-            // MQTT 3 would take it for a success. Without an answer the client sends the message again.
+            // MQTT 3 has no reason code, so the client would read this PUBREC as success. Disconnect instead, so that
+            // it resends the message.
             return Some(Event::Order(Order::NodeLost));
         }
         let is_connack = matches!(outgoing, Outgoing::ConnAck(_));
@@ -277,12 +282,13 @@ impl Engine {
                 }
                 None
             }
-            // What the client said before it went still counts, its DISCONNECT above all. That it has gone shows behind it.
+            // Packets that the client sent before the close, especially DISCONNECT, must still be processed. The read
+            // path reports the close after them.
             Err(NotSent::Closed) => None,
             Err(NotSent::Shut) => Some(self.shut()),
-            // A client that cannot take its CONNACK, or AUTH, cannot be served.
+            // A client whose maximum packet size is too small for CONNACK or AUTH cannot be served.
             Err(NotSent::TooLarge) if is_connack || matches!(outgoing, Outgoing::Auth(_)) => Some(Event::PeerGone),
-            // Only a message may be left out (MQTT-3.1.2-25): for anything else the client would wait for ever.
+            // Only a PUBLISH may be dropped (MQTT-3.1.2-25). The client would wait forever for any other packet.
             Err(NotSent::TooLarge) => {
                 let Outgoing::Publish(publish) = outgoing else { return Some(Event::AnswerTooLarge) };
                 self.broker.publisher.dropped_too_large();

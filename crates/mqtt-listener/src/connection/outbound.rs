@@ -1,4 +1,4 @@
-//! The one door through which packets leave for a client.
+//! The single path through which packets are sent to a client.
 
 use crate::{
     config::Transport,
@@ -12,14 +12,14 @@ use rollcall_session::{ConnAck, Ending, Farewell, Outgoing, ReasonCode};
 use rollcall_types::{DisconnectReason, Protocol};
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-/// Writes packets, if the gate lets them.
+/// Encodes and writes packets after checking the gate.
 pub(crate) struct Outbound {
     pub(crate) io: IoBoxed,
     pub(crate) wire: Wire,
     pub(crate) gate: Rc<Gate>,
-    /// TLS or WebSocket lie between the packets and the socket.
+    /// Whether a TLS or WebSocket filter is layered on the socket.
     has_filters: bool,
-    /// Bytes of the message sent last, until it is on its way.
+    /// The size of the last PUBLISH written; reset when write backpressure ends.
     last_message: Cell<usize>,
 }
 
@@ -28,9 +28,9 @@ pub(crate) struct Outbound {
 pub(crate) enum NotSent {
     /// The socket is closed.
     Closed,
-    /// The gate is shut: only the close is left.
+    /// The lease has expired or the claim has ended; the connection must close.
     Shut,
-    /// The packet does not fit what the client, or MQTT, can take.
+    /// The packet exceeds the maximum packet size of the client or of MQTT.
     TooLarge,
 }
 
@@ -43,16 +43,16 @@ impl Outbound {
         self.gate.connection()
     }
 
-    /// Bytes that wait to be written, in front of the filters and behind them.
+    /// Returns the number of unsent bytes, before and after the filters.
     fn waiting_bytes(&self) -> usize {
         let behind = self.io.with_write_dst_buf(|pages| pages.len());
-        // Without filters both are one.
+        // Without filters, both calls refer to the same buffer.
         let before = if self.has_filters { self.io.with_write_buf(|pages| pages.len()).unwrap_or(0) } else { 0 };
         before + behind
     }
 
-    /// Whether more than so many bytes wait that are no message. None is sent while another one waits, so that all beyond
-    /// the last one are answers to the client.
+    /// Returns true if more than `most` bytes of responses (packets other than PUBLISH) are unsent. No PUBLISH is
+    /// written under backpressure, so all unsent bytes beyond the last PUBLISH count as responses.
     pub(crate) fn answers_exceed(&self, most: usize) -> bool {
         if !self.io.is_wr_backpressure() || self.io.is_closed() {
             self.last_message.set(0);
@@ -61,13 +61,13 @@ impl Outbound {
         self.waiting_bytes().saturating_sub(self.last_message.get()) > most
     }
 
-    /// Sends one packet. Socket open, lease valid, no end of the claim seen: looked at here, for each packet, CONNACK
-    /// included.
+    /// Sends one packet. For every packet, including CONNACK, checks that the socket is open, the lease is valid and
+    /// the claim is not known to have ended.
     pub(crate) fn send(&self, outgoing: &Outgoing) -> Result<(), NotSent> {
         if self.io.is_closed() {
             return Err(NotSent::Closed);
         }
-        // An AUTH before CONNACK promises nothing and belongs to no claim.
+        // An AUTH before CONNACK needs no claim, because it does not confirm the connection.
         let may_send = match self.connection() {
             Some(connection) => connection.may_send(),
             None => matches!(outgoing, Outgoing::Auth(_)),
@@ -78,8 +78,8 @@ impl Outbound {
         self.encode(outgoing, self.wire.protocol().unwrap_or(Protocol::V311))
     }
 
-    /// Sends the last packet, if there is one and it may go out: a refusal before there is a claim, or the DISCONNECT of
-    /// a claim whose lease is valid. A node that drains says where else to connect. True when bytes wait to be flushed.
+    /// Sends the final packet, if any: a rejection before there is a claim, or a DISCONNECT while the claim's lease is
+    /// valid. A draining node adds a server reference. Returns true if a packet was written and must be flushed.
     pub(crate) fn farewell(&self, ending: &Ending, elsewhere: Option<Arc<str>>) -> bool {
         let has_lease = self.connection().is_none_or(|connection| connection.has_lease());
         if self.io.is_closed() || !has_lease {
@@ -94,7 +94,7 @@ impl Outbound {
             Farewell::Disconnect(code) => {
                 use ReasonCode::{ServerMoved, ServerShuttingDown, UseAnotherServer};
                 let drains = matches!(code, ServerShuttingDown | UseAnotherServer | ServerMoved);
-                // The other nodes' addresses are those of plain MQTT, which serve no client of TLS or WebSocket.
+                // The server reference lists plain MQTT addresses, which TLS and WebSocket clients cannot use.
                 let server_reference = elsewhere.filter(|_| drains && !self.has_filters);
                 let goodbye = |server_reference| Outgoing::Disconnect { code, server_reference, why };
                 match self.encode(&goodbye(server_reference), Protocol::V5) {
@@ -106,8 +106,9 @@ impl Outbound {
         sent.is_ok()
     }
 
-    /// Whether to send the TLS `close_notify` (RFC 8446, 6.1) and the WebSocket close frame. They are skipped behind unsent
-    /// bytes unless the client disconnected itself, so that a dead client does not delay the release of its claim.
+    /// Returns true if the TLS `close_notify` (RFC 8446, 6.1) and the WebSocket close frame should be sent. They are
+    /// skipped while bytes are unsent, unless the client sent DISCONNECT, so that a dead client does not delay the
+    /// release of its claim.
     pub(crate) fn can_close_layers(&self, reason: DisconnectReason) -> bool {
         self.has_filters
             && !self.io.is_closed()
@@ -144,7 +145,7 @@ impl Outbound {
                     return self.io.encode_slice(&bytes).map_err(|_| NotSent::Closed);
                 }
                 let item = translate::v5::encodable(outgoing, why).ok_or(NotSent::TooLarge)?;
-                // Measured here: the codec's own bound is a few bytes short of what the client allows.
+                // Check the size here, because the codec's own limit is a few bytes stricter than the client's.
                 let mut packet = BytePages::default();
                 self.wire.v5.encodev(item, &mut packet).map_err(|_| NotSent::TooLarge)?;
                 if !self.fits(packet.len()) {
@@ -159,14 +160,14 @@ impl Outbound {
         }
     }
 
-    /// Whether the client takes packets of so many bytes.
+    /// Returns true if a packet of this size is within the client's Maximum Packet Size.
     fn fits(&self, bytes: usize) -> bool {
         let most = self.wire.client_packet_bytes_max();
         most == 0 || u32::try_from(bytes).is_ok_and(|bytes| bytes <= most)
     }
 
-    /// The reason string of a packet: of a refusal, for a client that wants it, if there is room (MQTT-3.2.2-19 and the
-    /// like).
+    /// Returns the reason string for a rejection, if the client accepts reason strings and the packet still fits with
+    /// it (MQTT-3.2.2-19 and similar rules).
     fn explanation(&self, outgoing: &Outgoing) -> Option<&'static str> {
         let why = reason::of(outgoing).filter(|_| self.wire.explains())?;
         self.fits(why.len() + reason::bytes_beside(outgoing)).then_some(why)

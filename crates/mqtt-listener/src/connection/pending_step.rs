@@ -1,4 +1,4 @@
-//! What has to be done before anything else of a client is looked at, so that its packets keep their order.
+//! Asynchronous operations that must finish before the client's next packet is processed, to preserve packet order.
 
 use crate::connection::Engine;
 use rollcall_broker::{BeforeDelivery, Broker, Connection, LaterAnswers, Published, Subscribed};
@@ -12,9 +12,9 @@ use std::{
     task::{Context, Poll},
 };
 
-/// One such thing. Nothing is read from the client meanwhile.
+/// An operation in progress. Reading from the client pauses until it finishes.
 pub(crate) enum PendingStep {
-    /// A publish that is committed or looked up elsewhere before it is handed on.
+    /// A publish that needs a commit or a remote lookup before it is dispatched.
     Publish { message: Arc<Message>, receipt: Option<Receipt>, steps: BeforeDelivery },
     /// A SUBSCRIBE that is being announced to the other nodes.
     Subscribe {
@@ -31,7 +31,7 @@ pub(crate) enum PendingStep {
     },
 }
 
-/// What it came to.
+/// The result of a [`PendingStep`].
 pub(crate) enum Done {
     HandedOn(Published),
     Answered(Vec<SubscribeAnswer>),
@@ -49,7 +49,7 @@ impl PendingStep {
 }
 
 impl Engine {
-    /// A SUBSCRIBE is carried out; it may be answered later.
+    /// Executes a SUBSCRIBE. Returns `None` if the result arrives later.
     pub(crate) fn subscribe(
         &mut self,
         packet_id: NonZeroU16,
@@ -68,7 +68,7 @@ impl Engine {
         }
     }
 
-    /// An UNSUBSCRIBE is carried out; it may be answered later.
+    /// Completes an UNSUBSCRIBE. Returns `None` if the change must be committed first.
     pub(crate) fn unsubscribed(&mut self, packet_id: NonZeroU16, answers: Vec<UnsubscribeAnswer>) -> Option<Event> {
         let Some(committed) = self.outbound.connection()?.committed() else {
             return Some(Event::Unsubscribed { packet_id, answers });
@@ -77,7 +77,7 @@ impl Engine {
         None
     }
 
-    /// What had to come first is done.
+    /// Turns the result of the pending step into the next event.
     pub(crate) fn first_is_done(&mut self, done: Done) -> Option<Event> {
         match (*self.first.take()?, done) {
             (PendingStep::Publish { message, receipt, .. }, Done::HandedOn(published)) => {
@@ -90,13 +90,13 @@ impl Engine {
                 Some(Event::Unsubscribed { packet_id, answers })
             }
             (_, Done::Committed(_)) => Some(Event::Order(Order::NodeLost)),
-            // Each comes to its own.
+            // Unreachable: each kind of step produces its own kind of result.
             (_, Done::Answered(_) | Done::HandedOn(_)) => None,
         }
     }
 }
 
-/// Live messages of a session wait for what is retained, as long as this lives.
+/// A guard that holds back a session's live messages, so that retained messages are sent first.
 pub(crate) struct HoldingBack {
     broker: Arc<Broker>,
     connection: Arc<Connection>,

@@ -1,5 +1,5 @@
-//! The way of a client's publish through the broker, as far as it concerns the connection: what comes first, what waits and
-//! is tried again, and what the machine receives. What is tried again may also be an UNSUBSCRIBE.
+//! The connection's side of a publish: passes it to the broker, throttles and retries it, and reports the outcome to
+//! the state machine. A rate-limited UNSUBSCRIBE is retried in the same way.
 
 use crate::connection::{Engine, pending_step::PendingStep};
 use rollcall_broker::{OverRate, Published};
@@ -10,12 +10,14 @@ use tokio::time::sleep;
 
 /// Delay before retrying an uncommitted message of an MQTT 3 client, which has no negative acknowledgement.
 const UNAVAILABLE_RETRY: Duration = Duration::from_secs(1);
-/// The same for a message that a full queue rejects.
+/// Delay before retrying a message of an MQTT 3 client that a full queue rejected.
 const QUEUE_FULL_RETRY: Duration = Duration::from_millis(100);
-/// After that the client is disconnected. It is not read meanwhile, so its acknowledgements and keep-alive cannot wait for ever.
+/// The client is disconnected after this many retries. Reading pauses during retries, and the client's acknowledgements
+/// and pings must not wait forever.
 const QUEUE_FULL_RETRIES_MAX: u8 = 50;
 
-/// What an MQTT 3 client sent waits, since it is over a rate or a quorum is missing; nothing is read from it meanwhile.
+/// A request of an MQTT 3 client that waits for a retry because of a rate limit, a full queue or a missing quorum.
+/// Reading from the client pauses until then.
 pub(crate) struct Slowed {
     what: Waiting,
     pub(crate) until: Until,
@@ -23,14 +25,13 @@ pub(crate) struct Slowed {
 
 type Until = Pin<Box<dyn Future<Output = ()>>>;
 
-/// What waits.
 enum Waiting {
     Publish(Arc<Message>, Receipt),
     Unsubscribe(NonZeroU16, Vec<String>, UserProperties),
 }
 
 impl Slowed {
-    /// Of a message that waits.
+    /// Returns the receipt if the throttled request is a publish.
     pub(crate) fn receipt(&self) -> Option<Receipt> {
         match &self.what {
             Waiting::Publish(_, receipt) => Some(*receipt),
@@ -46,7 +47,8 @@ impl Engine {
         self.published(message, receipt, published)
     }
 
-    /// What follows from a publish, unless something has to come first, or it is to be tried again.
+    /// Returns the event for the broker's result of a publish, or `None` if the publish is still pending, will be
+    /// retried or needs no acknowledgement.
     pub(crate) fn published(
         &mut self,
         message: &Arc<Message>,
@@ -75,7 +77,8 @@ impl Engine {
         Some(Event::Published { receipt, verdict })
     }
 
-    /// What a publish waits for that may be handed on once more: it reached nobody, or it may reach somebody twice.
+    /// Returns the delay before a failed publish is retried, or `None` if it is not retried. A retry is safe only if
+    /// the message reached no subscriber or duplicates are allowed.
     fn until_tried_again(&mut self, published: &Published, receipt: Receipt) -> Option<Until> {
         match published {
             Published::Now(PublishVerdict::OverQuota { retry_after_ms }) => {
@@ -109,7 +112,7 @@ impl Engine {
         }
     }
 
-    /// An UNSUBSCRIBE is carried out, refused, or waits.
+    /// Executes an UNSUBSCRIBE. Over the rate limit, it is rejected (MQTT 5) or retried later (MQTT 3).
     pub(crate) fn unsubscribe(
         &mut self,
         packet_id: NonZeroU16,

@@ -1,5 +1,5 @@
-//! One deadline of one connection. Deadlines mostly move away, with each packet, so the timer is left where it is and
-//! looks again when it fires.
+//! The deadline timer of one connection. Most packets only postpone the deadline, so the timer is not reset for them;
+//! the deadline is checked again when the timer fires.
 
 use rollcall_types::BootTime;
 use std::{
@@ -10,7 +10,7 @@ use std::{
 };
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Nothing is allocated until a deadline is set.
+/// Allocates nothing until a deadline is set.
 #[derive(Default)]
 pub(crate) struct Timer {
     sleep: Option<Pin<Box<Sleep>>>,
@@ -18,7 +18,7 @@ pub(crate) struct Timer {
 }
 
 impl Timer {
-    /// No deadline is armed, or one later than this.
+    /// Returns true if the timer is not armed, or is armed for a time after `deadline`.
     pub(crate) fn is_later_than(&self, deadline: BootTime) -> bool {
         self.armed_for.is_none_or(|armed| armed > deadline)
     }
@@ -32,7 +32,7 @@ impl Timer {
         self.armed_for = Some(deadline);
     }
 
-    /// Ready once when the armed time has come.
+    /// Returns `Ready` once when the deadline is reached, and disarms the timer.
     pub(crate) fn poll_passed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match (&mut self.sleep, self.armed_for) {
             (Some(sleep), Some(_)) => {

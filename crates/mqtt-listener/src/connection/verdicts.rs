@@ -1,5 +1,5 @@
-//! Publishes of one client whose verdict is not in, so that acknowledgements go out in the order of the publishes
-//! (MQTT-4.6.0-2, MQTT-4.6.0-3) although the other nodes answer in any.
+//! Queues a client's publishes until their outcomes are known. Acknowledgements are then sent in publish order
+//! (MQTT-4.6.0-2, MQTT-4.6.0-3), although other nodes respond in any order.
 
 use rollcall_broker::{LaterVerdict, Published};
 use rollcall_session::{PublishVerdict, Receipt};
@@ -10,23 +10,23 @@ use std::{
     task::{Context, Poll},
 };
 
-/// Verdicts that may be out before nothing more is read from the client.
+/// Reading from the client pauses when this many outcomes are pending.
 const WAITING_MAX: usize = 1024;
 
-/// An emptied queue of more room than this is given back: this much is what clients commonly have under way.
+/// An empty queue with a larger capacity is deallocated. Clients typically have about this many publishes in flight.
 const KEPT_CAPACITY: usize = 16;
 
-/// The queue, oldest first.
+/// Publishes that are not yet acknowledged, oldest first.
 #[derive(Default)]
 pub(crate) struct Verdicts(VecDeque<(Receipt, Published)>);
 
 impl Verdicts {
-    /// Nothing is to be read from the client until verdicts come in.
+    /// Returns true if reading from the client must pause until outcomes arrive.
     pub(crate) fn are_too_many(&self) -> bool {
         self.0.len() >= WAITING_MAX
     }
 
-    /// The verdict, if it is in and none before it is out; otherwise it waits here.
+    /// Returns the outcome if it is known and no earlier one is pending; otherwise queues the publish.
     pub(crate) fn now_or_later(&mut self, receipt: Receipt, published: Published) -> Option<PublishVerdict> {
         match published {
             Published::Now(verdict) if self.0.is_empty() => Some(verdict),
@@ -37,7 +37,7 @@ impl Verdicts {
         }
     }
 
-    /// The oldest, once it is in.
+    /// Polls for the outcome of the oldest publish.
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(Receipt, PublishVerdict)> {
         let Some((receipt, published)) = self.0.front_mut() else { return Poll::Pending };
         let verdict = match published {
@@ -56,7 +56,7 @@ impl Verdicts {
         Poll::Ready((receipt, verdict))
     }
 
-    /// What is still out, for whoever waits on after the end of the connection. Only QoS 2 matters then.
+    /// Returns the pending QoS 2 publishes, the only ones whose outcomes matter after the connection has ended.
     pub(crate) fn into_exactly_once(self) -> impl Iterator<Item = (Receipt, Published)> {
         self.0.into_iter().filter(|(receipt, _)| receipt.exactly_once)
     }

@@ -1,5 +1,5 @@
-//! What an open connection waits for, and in which order it looks: orders to end, packets for the client, those of the
-//! client, the clock. What follows from it is `mod.rs`.
+//! Polls a connection's event sources in priority order: close requests, outgoing packets, incoming packets, the timer.
+//! `mod.rs` handles the events.
 
 use crate::{
     connection::{Engine, authentication::poll_answer, pending_step::Done},
@@ -17,32 +17,32 @@ use std::{
     task::{Context, Poll},
 };
 
-/// Bytes of answers that may wait to be written while packets of the client are still read. Beyond the high mark of ntex's
-/// buffer no message is taken for the client, and with so much beside the last one nothing is read from it: a client that
-/// sends without reading cannot make its answers pile up, and one that takes a large message slowly still gets its pings
-/// through.
+/// Reading from the client pauses when more than this many bytes of responses are unsent, so a client that never reads
+/// cannot make them pile up. The last PUBLISH is not counted, so pings are still read from a client that receives a
+/// large message slowly. New messages already stop at the high watermark of ntex's write buffer.
 const ANSWERS_WAITING_BYTES: usize = 64 * 1024;
 
-/// Packets of the session sent before the client's own packets, and other connections of the thread, have their turn.
+/// The maximum number of session packets sent before yielding to the client's own packets and to other connections on
+/// the thread.
 const SENT_IN_A_ROW: u8 = 64;
 
-/// What an open connection waits for.
+/// Why an open connection's task woke up.
 enum Happened {
     Event(Event),
     /// The session has a packet for the client.
     Send(Outgoing),
-    /// An acknowledgement that waited for the client's own messages may go.
+    /// A deferred acknowledgement can be sent.
     Acknowledge(Outgoing),
-    /// A slowed client may try again.
+    /// The retry delay of a throttled request has elapsed.
     Retry,
-    /// What had to come first is done.
+    /// The pending step has finished.
     PendingStep(Done),
-    /// The write buffer has room again.
+    /// Write backpressure has ended.
     Flushed,
 }
 
 impl Engine {
-    /// What happens next to a connection that was let in.
+    /// Waits for the next event of an admitted connection.
     pub(crate) async fn next_event(&mut self) -> Event {
         loop {
             self.rearm();
@@ -73,7 +73,7 @@ impl Engine {
         }
     }
 
-    /// What happens next to one that was not let in yet.
+    /// Waits for the next event of a connection that is not admitted yet.
     pub(crate) async fn before_connack(&mut self) -> Event {
         self.rearm();
         let authentication = &mut self.authentication;
@@ -96,12 +96,13 @@ impl Engine {
         event
     }
 
-    /// Orders first, then the client's packets, the clock last: a packet that is there counts before a deadline.
+    /// Polls close requests and outgoing packets first, then the client's packets, and the timer last, so that a packet
+    /// that has arrived is handled before a timeout.
     fn poll_happened(&mut self, cx: &mut Context<'_>) -> Poll<Happened> {
         let io = &self.outbound.io;
         let others_turn = self.sent_in_a_row >= SENT_IN_A_ROW;
         if let Some(connection) = self.outbound.connection()
-            // What a closed socket cannot take stays in the session.
+            // Take no packets for a closed socket; they stay in the session.
             && let Poll::Ready(next) = connection.poll_next(cx, !others_turn && !io.is_wr_backpressure() && !io.is_closed())
         {
             return Poll::Ready(match next {
@@ -116,7 +117,7 @@ impl Engine {
         self.sent_in_a_row = 0;
         let happened = self.poll_client(cx);
         if others_turn && happened.is_pending() {
-            // There may be more to send: come back after the others.
+            // More packets may be queued: yield to other tasks, then poll again.
             cx.waker().wake_by_ref();
         }
         if happened.is_pending()
@@ -128,7 +129,7 @@ impl Engine {
         happened
     }
 
-    /// What concerns the client's own packets, and the clock.
+    /// Polls the client's requests in progress, its incoming packets and the timer.
     fn poll_client(&mut self, cx: &mut Context<'_>) -> Poll<Happened> {
         if !self.acknowledgements.is_empty()
             && !self.outbound.connection().is_some_and(|connection| connection.holds_back())
@@ -179,8 +180,9 @@ impl Engine {
         }))
     }
 
-    /// Nothing is read from the client now, and its keep-alive stands still: one that is gone is found by the kernel, which
-    /// asks it or has sent bytes that nobody takes. Ready when it is gone, or has taken what waited for it.
+    /// Polls the socket while reading is paused. Returns `Ready` when the client is gone or write backpressure ends.
+    /// The MQTT keep-alive is suspended; the kernel detects a dead client through TCP keepalive probes or
+    /// unacknowledged data.
     fn poll_unread(&mut self, cx: &mut Context<'_>) -> Poll<Happened> {
         if self.unread_since.is_none() {
             self.unread_since = Some(self.now());
@@ -190,11 +192,12 @@ impl Engine {
         if poll_ended(io, cx).is_ready() {
             return Poll::Ready(Happened::Event(Event::PeerGone));
         }
-        // Looking at it may have found that there is room again, and nobody is woken for that twice.
+        // The poll above may have cleared the backpressure, and there is no second wakeup for that.
         if had_no_room && !io.is_wr_backpressure() { Poll::Ready(Happened::Flushed) } else { Poll::Pending }
     }
 
-    /// What counts of a client that has gone while it was slowed: that it had said it leaves, behind what nobody takes now.
+    /// Handles a client that closed its socket while throttled. Returns its DISCONNECT if one is buffered, and discards
+    /// the packets before it.
     fn last_word(&self) -> Event {
         while let Ok(Some(packet)) = self.outbound.io.decode(&self.outbound.wire) {
             if matches!(packet, Packet::Disconnect { .. }) {
@@ -204,7 +207,7 @@ impl Engine {
         Event::PeerGone
     }
 
-    /// When the last bytes came of a packet that is still on its way.
+    /// If a packet is partially received, returns the time at which its latest bytes arrived.
     fn amid_packet(&self) -> Option<BootTime> {
         let is_amid = self.outbound.io.with_read_buf(|buf| !buf.is_empty());
         let ago = self.outbound.gate.last_read()?.elapsed();
@@ -221,7 +224,8 @@ impl Engine {
                 Err(RecvError::PeerGone(_)) => Event::PeerGone,
                 // ntex's own keep-alive is not used.
                 Err(RecvError::KeepAlive) => continue,
-                // Then ntex asks for no more bytes by itself, and a packet may be on its way.
+                // Under write backpressure ntex stops reading by itself. Request more bytes, because a packet may be
+                // arriving.
                 Err(RecvError::WriteBackpressure) => match io.poll_read_ready(cx) {
                     Poll::Ready(Ok(Some(()))) => continue,
                     Poll::Ready(Ok(None) | Err(_)) => Event::PeerGone,
@@ -240,18 +244,18 @@ impl Engine {
     }
 }
 
-/// Whether the client is gone, and nothing that it said before has its turn yet.
+/// Returns true if the socket is closed and no received bytes are left to process.
 pub(crate) fn has_ended(io: &IoBoxed) -> bool {
     io.is_closed() && io.with_read_buf(|buf| buf.is_empty())
 }
 
-/// Ready when [`has_ended`] holds.
+/// Returns `Ready` when [`has_ended`] is true.
 pub(crate) fn poll_ended(io: &IoBoxed, cx: &mut Context<'_>) -> Poll<()> {
     std::task::ready!(poll_gone(io, cx));
     if has_ended(io) { Poll::Ready(()) } else { Poll::Pending }
 }
 
-/// Ready when the client is gone; nothing is read from it.
+/// Returns `Ready` when the client has closed the connection. Reads no packets.
 fn poll_gone(io: &IoBoxed, cx: &mut Context<'_>) -> Poll<()> {
     match io.poll_status_update(cx) {
         Poll::Ready(IoStatusUpdate::PeerGone(_)) => Poll::Ready(()),

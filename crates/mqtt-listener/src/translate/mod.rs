@@ -1,4 +1,4 @@
-//! Between the codecs' packets and the neutral ones of `session`.
+//! Converts between the packet types of the ntex-mqtt codecs and the version-independent ones of `session`.
 
 pub(crate) mod publish;
 pub(crate) mod reason;
@@ -8,7 +8,7 @@ pub(crate) mod v5;
 use rollcall_session::{Connect, Packet};
 use rollcall_types::{Protocol, QoS};
 
-/// A CONNECT that is out of order; what it says does not matter any more.
+/// Returns a placeholder for a second CONNECT, which is a protocol error regardless of its content.
 pub(crate) fn second_connect(protocol: Protocol) -> Packet {
     Packet::Connect(Box::new(Connect {
         protocol,

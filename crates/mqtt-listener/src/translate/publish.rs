@@ -1,16 +1,16 @@
-//! PUBLISH to a client, written straight into the connection's buffer: it is the one packet whose cost counts, and the
-//! codec would copy topic, payload and properties once more each. It also counts Maximum Packet Size as the standard
-//! does, with the fixed header (MQTT-3.1.2-24).
+//! Encodes an outgoing PUBLISH directly into the connection's buffer. This is the hot path, and the codec would make an
+//! extra copy of the topic, payload and properties. The Maximum Packet Size check includes the fixed header, as
+//! MQTT-3.1.2-24 requires.
 
 use ntex::util::BytePages;
 use rollcall_session::OutgoingPublish;
 use rollcall_types::{MessageProperties, Protocol, QoS};
 
-/// Largest body of a packet: four bytes of length (MQTT 5.0, 2.1.4).
+/// The largest Remaining Length that four bytes can encode (MQTT 5.0, 2.1.4).
 const BODY_BYTES_MAX: usize = 268_435_455;
 
-/// Writes the packet; false, with nothing written, when it does not fit what the client, or MQTT, can carry. `most` is
-/// the client's Maximum Packet Size; 0 is none.
+/// Writes the packet. Returns false and writes nothing if it exceeds the size limit of the client or of MQTT. `most` is
+/// the client's Maximum Packet Size; 0 means no limit.
 pub(crate) fn write(publish: &OutgoingPublish, protocol: Protocol, most: u32, buf: &mut BytePages) -> bool {
     let message = &publish.delivery.message;
     let topic = match publish.alias {
@@ -58,7 +58,7 @@ fn first_byte(publish: &OutgoingPublish) -> u8 {
     0x30 | qos | (u8::from(publish.dup) << 3) | u8::from(publish.delivery.retain)
 }
 
-/// `None` when a string or binary is longer than two bytes can encode.
+/// Returns the encoded length of the properties, or `None` if a string or binary value exceeds 65,535 bytes.
 fn properties_len(publish: &OutgoingPublish) -> Option<usize> {
     let MessageProperties { utf8_payload, content_type, response_topic, correlation_data, user, .. } =
         &publish.delivery.message.properties;
@@ -122,7 +122,7 @@ fn put_properties(publish: &OutgoingPublish, buf: &mut BytePages) {
     }
 }
 
-/// The length was looked at before.
+/// Writes bytes with a two-byte length prefix. [`properties_len`] has already checked the length.
 fn put_counted(bytes: &[u8], buf: &mut BytePages) {
     buf.extend_from_slice(&u16::try_from(bytes.len()).unwrap_or(0).to_be_bytes());
     buf.extend_from_slice(bytes);

@@ -1,11 +1,11 @@
-//! Reason strings of MQTT 5: why something is refused, in words.
+//! MQTT 5 reason strings, which explain a rejection in human-readable text.
 
 use rollcall_session::{Outgoing, ReasonCode, SubscribeAnswer};
 
-/// Bytes that a packet with a reason string has at most beside the string and what its length depends on.
+/// An upper bound for the fixed-size fields of a packet that has a reason string.
 const FIXED_BYTES: usize = 32;
 
-/// The words for a refusal; `None` for packets that refuse nothing.
+/// Returns the reason string for a rejection, or `None` if the packet is not a rejection.
 pub(crate) fn of(outgoing: &Outgoing) -> Option<&'static str> {
     match outgoing {
         Outgoing::ConnAck(connack) => Some(connack.why).filter(|why| !why.is_empty()),
@@ -19,7 +19,7 @@ pub(crate) fn of(outgoing: &Outgoing) -> Option<&'static str> {
     }
 }
 
-/// At most so many bytes are in the packet beside the reason string.
+/// Returns an upper bound for the packet's size without its reason string.
 pub(crate) fn bytes_beside(outgoing: &Outgoing) -> usize {
     FIXED_BYTES
         + match outgoing {
@@ -33,8 +33,8 @@ fn publish_refused(code: ReasonCode) -> Option<&'static str> {
     Some(match code {
         ReasonCode::NotAuthorized => "not authorized to publish to this topic",
         ReasonCode::QuotaExceeded => "a quota or limit was reached; try again later",
-        ReasonCode::UnspecifiedError => "the message could not be handed on; try again",
-        ReasonCode::PacketIdentifierInUse => "a QoS 2 message with this packet identifier is under way",
+        ReasonCode::UnspecifiedError => "the message could not be delivered; try again",
+        ReasonCode::PacketIdentifierInUse => "a QoS 2 message with this packet identifier is in flight",
         _ => return None,
     })
 }
@@ -42,9 +42,9 @@ fn publish_refused(code: ReasonCode) -> Option<&'static str> {
 fn subscribe_refused(code: ReasonCode) -> Option<&'static str> {
     Some(match code {
         ReasonCode::NotAuthorized => "not authorized to subscribe to a filter",
-        ReasonCode::QuotaExceeded => "too many subscriptions, or too many in a second",
+        ReasonCode::QuotaExceeded => "the subscription limit or the subscribe rate limit was reached",
         ReasonCode::TopicFilterInvalid => "a filter is too long or has too many levels",
-        ReasonCode::UnspecifiedError => "a filter is refused",
+        ReasonCode::UnspecifiedError => "a filter was rejected",
         _ => return None,
     })
 }

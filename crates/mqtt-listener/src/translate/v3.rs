@@ -1,4 +1,4 @@
-//! Packets of MQTT 3.1 and 3.1.1, from and to what ntex-mqtt decodes and encodes.
+//! Converts MQTT 3.1 and 3.1.1 packets from and to the types of ntex-mqtt.
 
 use super::{qos, wire_qos};
 use ntex::util::Bytes;
@@ -12,7 +12,7 @@ use rollcall_session::{
 use rollcall_types::{Message, MessageProperties, Protocol, Will};
 use std::sync::Arc;
 
-/// A decoded packet; `None` for pieces of a payload, which a complete frame never gives.
+/// Converts a decoded packet. Returns `None` for a payload chunk, which a complete frame never produces.
 pub(crate) fn packet(decoded: Decoded, protocol: Protocol) -> Option<Packet> {
     Some(match decoded {
         Decoded::Publish(publish, payload, _) => Packet::Publish(self::publish(&publish, &payload)),
@@ -96,7 +96,7 @@ fn publish(publish: &WirePublish, payload: &Bytes) -> Publish {
     }
 }
 
-/// A packet to encode, other than PUBLISH; `None` for what MQTT 3 does not have.
+/// Converts an outgoing packet for the codec. Returns `None` for PUBLISH and for packets that MQTT 3 does not have.
 pub(crate) fn encodable(outgoing: &Outgoing, protocol: Protocol) -> Option<Encoded> {
     let packet = match outgoing {
         Outgoing::ConnAck(connack) => {
@@ -116,13 +116,14 @@ pub(crate) fn encodable(outgoing: &Outgoing, protocol: Protocol) -> Option<Encod
         },
         Outgoing::UnsubAck(packet_id, _) => WirePacket::UnsubscribeAck { packet_id: *packet_id },
         Outgoing::PingResp => WirePacket::PingResponse,
-        // PUBLISH is written by `publish.rs`; MQTT 3 has no DISCONNECT to a client.
+        // `publish.rs` writes PUBLISH. An MQTT 3 server sends neither AUTH nor DISCONNECT.
         Outgoing::Publish(_) | Outgoing::Auth(_) | Outgoing::Disconnect { .. } => return None,
     };
     Some(Encoded::Packet(packet))
 }
 
-/// MQTT 3.1 has no failure in SUBACK: it grants QoS 0, and nothing comes.
+/// Returns the SUBACK code. MQTT 3.1 has no failure code, so a rejected filter is granted QoS 0 and receives no
+/// messages.
 fn return_code(answer: SubscribeAnswer, protocol: Protocol) -> SubscribeReturnCode {
     match answer {
         SubscribeAnswer::Granted { qos, .. } => SubscribeReturnCode::Success(wire_qos(qos)),

@@ -1,4 +1,4 @@
-//! Packets of MQTT 5, from and to what ntex-mqtt decodes and encodes.
+//! Converts MQTT 5 packets from and to the types of ntex-mqtt.
 
 use super::qos;
 use ntex::util::{ByteString, Bytes};
@@ -18,7 +18,7 @@ use std::{
     sync::Arc,
 };
 
-/// A decoded packet; `None` for pieces of a payload, which a complete frame never gives.
+/// Converts a decoded packet. Returns `None` for a payload chunk, which a complete frame never produces.
 pub(crate) fn packet(decoded: Decoded) -> Option<Packet> {
     Some(match decoded {
         Decoded::Publish(publish, payload, _) => Packet::Publish(self::publish(publish, &payload)),
@@ -153,7 +153,7 @@ fn pairs(properties: Vec<(ByteString, ByteString)>) -> Vec<(String, String)> {
     properties.into_iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
-/// A packet to encode, other than PUBLISH; `why` is its reason string, if it is to have one.
+/// Converts an outgoing packet other than PUBLISH for the codec. `why` is its optional reason string.
 pub(crate) fn encodable(outgoing: &Outgoing, why: Option<&'static str>) -> Option<Encoded> {
     let reason_string = why.map(ByteString::from_static);
     let packet = match outgoing {
@@ -228,7 +228,7 @@ fn connack(connack: &ConnAck) -> ConnectAck {
     }
 }
 
-/// Data that are not there are not sent.
+/// Returns `None` for empty data, so that the property is omitted.
 fn binary(data: &[u8]) -> Option<Bytes> {
     (!data.is_empty()).then(|| Bytes::copy_from_slice(data))
 }

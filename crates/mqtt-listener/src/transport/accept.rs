@@ -1,4 +1,4 @@
-//! A listening socket: opened, accepted from, closed by being dropped.
+//! A listening TCP socket, and the socket options of accepted connections.
 
 use crate::metrics::accept_failed;
 use rustix::net::sockopt;
@@ -12,26 +12,25 @@ use tokio::{
     time::sleep,
 };
 
-/// Rest after a failure to accept, so that a node without file descriptors does not spin.
+/// Delay after a failed accept, so that a node that is out of file descriptors does not spin.
 const FAILURE_REST: Duration = Duration::from_millis(50);
 
-/// Silence after which the kernel asks whether the other end is still there.
+/// Idle time before the kernel sends the first TCP keepalive probe.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
-/// Between two such questions.
 const PROBE_EVERY: Duration = Duration::from_secs(10);
-/// Unanswered questions after which the connection is over.
+/// The number of unanswered probes after which the kernel drops the connection.
 const PROBES: u32 = 3;
-/// How long bytes that were sent may stay unacknowledged before the connection is over.
+/// How long sent bytes may stay unacknowledged before the kernel drops the connection.
 const UNACKNOWLEDGED_MS: u32 = 60_000;
 
-/// One listening socket.
+/// A listening socket; dropping it closes the socket.
 pub(crate) struct Listener {
     socket: TcpListener,
     pub(crate) address: SocketAddr,
 }
 
 impl Listener {
-    /// A socket that has the address, and does not listen yet.
+    /// Returns a socket that is bound to the address but not listening yet.
     pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         socket.set_reuseaddr(true)?;
@@ -39,23 +38,23 @@ impl Listener {
         Ok(socket)
     }
 
-    /// Opens it. Must be called within a tokio runtime.
+    /// Binds and starts listening. Must be called within a tokio runtime.
     pub(crate) fn open(address: SocketAddr, backlog: u32) -> io::Result<Self> {
         let socket = Listener::bind(address)?.listen(backlog)?;
         let address = socket.local_addr()?;
         Ok(Listener { socket, address })
     }
 
-    /// The next socket, free to go to another thread. May be dropped at any time without losing one.
+    /// Accepts the next socket, in a form that can move to another thread. This method is cancel-safe.
     pub(crate) async fn accept(&self) -> (TcpStream, SocketAddr) {
         loop {
             match self.try_accept().await {
                 Ok(accepted) => return accepted,
-                // The client has gone already: its own affair.
+                // The client has already disconnected; this is not a failure of the node.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     accept_failed();
-                    tracing::warn!(%error, address = %self.address, "a socket could not be accepted");
+                    tracing::warn!(%error, address = %self.address, "failed to accept a connection");
                     sleep(FAILURE_REST).await;
                 }
             }
@@ -66,13 +65,13 @@ impl Listener {
         let (tcp, peer) = self.socket.accept().await?;
         tcp.set_nodelay(true)?;
         find_half_open(&tcp)?;
-        // A socket for both families names clients of IPv4 `::ffff:…`.
+        // A dual-stack socket reports IPv4 clients as `::ffff:…`; convert those to IPv4 addresses.
         Ok((tcp.into_std()?, SocketAddr::new(peer.ip().to_canonical(), peer.port())))
     }
 }
 
-/// A client whose network is gone without a word is found by the kernel, whatever its keep-alive: by unacknowledged
-/// bytes when there is something to send, by probes when there is not.
+/// Makes the kernel detect half-open connections, independently of the MQTT keep-alive: through unacknowledged bytes
+/// while there is data to send, and through keepalive probes otherwise.
 fn find_half_open(tcp: &TokioStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(tcp, true)?;
     sockopt::set_tcp_keepidle(tcp, PROBE_AFTER)?;

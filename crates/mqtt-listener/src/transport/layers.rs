@@ -1,5 +1,5 @@
-//! What lies between a socket and its MQTT bytes, put in place within the connect timeout: the header of the PROXY
-//! protocol, TLS, WebSocket. Below them all is the socket's own gate, so that none of them gets a byte past it.
+//! Sets up the transport layers of a socket within the connect timeout: PROXY protocol header, TLS, WebSocket. The gate
+//! is below all layers, so none of them can write without the lease check.
 
 use crate::{
     config::{Shared, Transport},
@@ -17,7 +17,7 @@ use rollcall_broker::Peer;
 use std::{io, net::SocketAddr, rc::Rc, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
-/// How long a refusal may take to be flushed.
+/// How long a TLS alert or an HTTP error response may take to flush.
 const REFUSAL_LIMIT: Duration = Duration::from_millis(1500);
 
 /// A socket that is ready for MQTT.
@@ -27,7 +27,7 @@ pub(crate) struct Opened {
     pub(crate) peer: Peer,
 }
 
-/// Puts all layers in place. Takes at most `limit`, as long as its caller waits for it no longer.
+/// Sets up all layers. `limit` bounds only the TLS handshake; the caller must apply it to the whole call.
 pub(crate) async fn open(
     tcp: std::net::TcpStream,
     address: SocketAddr,
@@ -38,7 +38,7 @@ pub(crate) async fn open(
 ) -> Result<Opened, NotOpened> {
     let not = |cause, address| NotOpened { cause, why: String::new(), address };
     let mut tcp = TcpStream::from_std(tcp).map_err(|error| {
-        tracing::debug!(%error, "an accepted socket cannot be served");
+        tracing::debug!(%error, "failed to register an accepted socket with the runtime");
         not(Unanswered::PeerGone, address)
     })?;
     let mut peer = Peer::from(address);
@@ -56,14 +56,14 @@ pub(crate) async fn open(
     }
     let certificates = shared.certificates.as_ref().ok_or(not(Unanswered::Tls, peer.address))?;
     let io = tls::begin(io, certificates.server_config()).map_err(|error| NotOpened {
-        why: format!("no TLS session can begin: {error}"),
+        why: format!("cannot start a TLS session: {error}"),
         ..not(Unanswered::Tls, peer.address)
     })?;
     let admitted = handshake_within(&io, limit).await.and_then(|()| {
         let session = io.filter().session();
         let admitted = certificates.admit(session.server_name(), session.peer_certificates());
         admitted.map_err(|_| {
-            let why = "the client showed no certificate that counts under the name it asked for";
+            let why = "the client presented no certificate that is trusted for the server name it requested";
             (Unanswered::Tls, why.to_owned())
         })
     });
@@ -71,7 +71,7 @@ pub(crate) async fn open(
         Ok(admitted) => admitted,
         Err((cause, why)) => {
             if cause == Unanswered::Tls {
-                // The alert is on its way, and what the client sends meanwhile must not destroy it.
+                // Linger, so that data that the client still sends does not cause a reset that discards the alert.
                 gate.linger();
                 io.close();
                 closed.wait(REFUSAL_LIMIT).await;
@@ -88,7 +88,7 @@ async fn handshake_within<F: Filter>(io: &Io<Layer<Tls, F>>, limit: Duration) ->
         Ok(Ok(())) => Ok(()),
         Ok(Err(error)) if error.kind() == io::ErrorKind::NotConnected => Err((Unanswered::PeerGone, String::new())),
         Ok(Err(error)) => Err((Unanswered::Tls, format!("the TLS handshake failed: {error}"))),
-        Err(_) => Err((Unanswered::ConnectTimeout, "the TLS handshake took too long".to_owned())),
+        Err(_) => Err((Unanswered::ConnectTimeout, "the TLS handshake timed out".to_owned())),
     }
 }
 
@@ -106,7 +106,7 @@ async fn over<F: Filter>(
         Ok(io) => return Ok(Opened { io: io.into(), closed, peer }),
         Err(refused) => refused,
     };
-    // An error means that the client has gone meanwhile.
+    // An error means that the client has already disconnected.
     drop(io.encode_slice(refused.answer().as_bytes()));
     io.close();
     closed.wait(REFUSAL_LIMIT).await;

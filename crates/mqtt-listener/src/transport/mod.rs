@@ -1,4 +1,4 @@
-//! What lies below MQTT: socket, PROXY header, TLS, WebSocket.
+//! The transport layers below MQTT: TCP socket, PROXY protocol header, TLS and WebSocket.
 
 pub(crate) mod accept;
 pub(crate) mod layers;

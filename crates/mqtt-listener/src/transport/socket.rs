@@ -1,9 +1,10 @@
-//! The bytes of one TCP socket, moved between the kernel and ntex's buffers by one task; and the last look at the lease.
+//! The I/O task of one TCP socket, which moves bytes between the kernel and ntex's buffers.
 //!
-//! ntex's own stream would do, but for two things: bytes that wait in a buffer because the client is slow must not
-//! reach it after the lease ran out, so the lease is looked at right before each write to the socket; and whoever
-//! releases a claim must know that the socket is closed, so its end is signalled. Nor may the end of a client hide what it
-//! said before.
+//! It replaces ntex's own stream for three reasons:
+//! * Bytes buffered for a slow client must not be sent after the lease expires, so the lease is checked directly before
+//!   each write.
+//! * The connection must know that the socket is closed before it releases the claim, so the close is signalled.
+//! * Packets that a client sent before it closed the socket must still be processed.
 
 use ntex::io::{Handle, IoContext, IoStream, IoTaskStatus, Readiness};
 use ntex::util::BytePages;
@@ -25,45 +26,45 @@ use tokio::{
     time::timeout,
 };
 
-/// How long a socket whose client has ended its side stays open until all that the client said is seen to. Longer than the
-/// release of a client that has left may take.
+/// How long a socket stays open after the client's half-close while its last packets are processed. Longer than the
+/// timeout for releasing the claim after a DISCONNECT.
 const KEPT_OPEN: Duration = Duration::from_secs(3);
 
-/// Bytes read from a socket at once.
+/// The maximum size of one read.
 const READ_BYTES: usize = 16 * 1024;
 
-/// Reads from a socket to which nothing can be sent any more.
+/// The maximum number of reads from a socket after a write has failed.
 const LAST_READS_MAX: usize = 4;
 
-/// How long a socket whose sending side is closed goes on reading, so that what the client sends meanwhile does not
-/// reset the connection and destroy the farewell on its way.
+/// How long a socket keeps reading after its write side is shut down. Otherwise data from the client would cause a TCP
+/// reset, which could discard the final packet.
 const LINGER: Duration = Duration::from_secs(1);
 
 thread_local! {
-    /// Where all sockets of a worker read to; idle ones cost nothing.
+    /// One read buffer for all sockets of a worker, so that idle sockets need none.
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
-/// What the connection's task and the socket's task share.
+/// State shared between the connection's task and the socket's I/O task, including the lease check for writes.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
-    /// Set with the claim; before that no claim's lease matters.
+    /// Set when the claim is granted. Before that, writes need no lease.
     connection: OnceCell<Arc<Connection>>,
-    /// The farewell is on its way: what the client sends is read and thrown away.
+    /// The connection is closing; incoming bytes are read and discarded.
     closing: Cell<bool>,
-    /// The socket goes on reading for a while after its sending side is closed.
+    /// Whether the socket keeps reading for a while after its write side is shut down.
     lingers: Cell<bool>,
-    /// Reads that brought bytes; it wraps around.
+    /// A wrapping count of the reads that returned bytes.
     reads: Cell<u32>,
     last_read: Cell<Option<Instant>>,
-    /// The connection's task has seen to all that the client said.
+    /// Notified when the connection's task has processed all of the client's packets.
     let_go: Notify,
 }
 
 impl Gate {
-    /// From now on bytes pass only under the lease of this connection's incarnation.
+    /// Allows further writes only while the lease of this connection's incarnation is valid.
     pub(crate) fn guard(&self, connection: Arc<Connection>) {
-        // A socket holds one claim in its life; a second call cannot happen and would change nothing.
+        // A socket has at most one claim, so this is called only once. A second call would have no effect.
         drop(self.connection.set(connection));
     }
 
@@ -75,31 +76,30 @@ impl Gate {
         self.closing.set(true);
     }
 
-    /// The close is to be a gentle one, so that the farewell arrives.
+    /// Requests a graceful close, so that the final packet reaches the client.
     pub(crate) fn linger(&self) {
         self.lingers.set(true);
     }
 
-    /// The socket may be closed, also where its client has ended its side before.
+    /// Tells the I/O task that it may close the socket, even if the client has half-closed it earlier.
     pub(crate) fn let_go(&self) {
         self.let_go.notify_one();
     }
 
-    /// A client that has ended its side may wait for the other's end, to know that what it said last has counted. A lost
-    /// lease waits for nobody.
+    /// Keeps the socket open until the connection's task allows the close. A client that has half-closed may treat the
+    /// server's close as confirmation that its last packets were processed. Returns at once if there is no valid lease.
     async fn kept_open(&self) {
         if self.connection.get().is_some_and(|connection| connection.has_lease()) {
-            // Boxed, so that an idle socket has no room for it.
+            // Boxed to keep the task of an idle socket small.
             let _ = Box::pin(timeout(KEPT_OPEN, self.let_go.notified())).await;
         }
     }
 
-    /// How often bytes of the client were read.
+    /// Returns the wrapping count of reads that returned bytes.
     pub(crate) fn reads(&self) -> u32 {
         self.reads.get()
     }
 
-    /// When bytes of the client were read last.
     pub(crate) fn last_read(&self) -> Option<Instant> {
         self.last_read.get()
     }
@@ -109,16 +109,16 @@ impl Gate {
     }
 }
 
-/// A TCP socket as an ntex stream.
+/// An ntex stream over a TCP socket whose writes pass the gate.
 pub(crate) struct GatedTcp(Socket);
 
-/// Resolves when nothing can be sent over the socket any more.
+/// Signals that the socket can no longer send.
 pub(crate) struct SocketClosed(oneshot::Receiver<()>);
 
 struct Socket {
     tcp: TcpStream,
     gate: Rc<Gate>,
-    /// Dropped, after the socket, when it is closed.
+    /// Dropped to signal the close. Declared after `tcp`, so that it is dropped after the socket.
     closed: Cell<Option<oneshot::Sender<()>>>,
 }
 
@@ -130,7 +130,7 @@ impl GatedTcp {
 }
 
 impl SocketClosed {
-    /// Waits until the socket is closed, at most `limit`. False when it is not.
+    /// Waits up to `limit` for the socket to close. Returns false on timeout.
     pub(crate) async fn wait(&mut self, limit: Duration) -> bool {
         timeout(limit, &mut self.0).await.is_ok()
     }
@@ -144,23 +144,23 @@ impl IoStream for GatedTcp {
     }
 }
 
-/// Writes at once when the application filled the buffer, without waking the socket's task.
+/// Writes directly when the application has filled the buffer, without waking the I/O task.
 struct DirectWrite(Rc<Socket>);
 
 impl Handle for DirectWrite {
     fn write(&self, ctx: &IoContext) {
-        // The socket's task is woken to report a failed write: it first handles what the client sent.
+        // Write errors are left to the I/O task, which first reads the client's remaining bytes.
         if let Ok(written) = self.0.write_buffer(ctx) {
             ctx.update_write_status(Ok(written));
         }
     }
 }
 
-/// Why the socket's task ends.
+/// Why the I/O task ends.
 enum Done {
-    /// ntex says that everything is flushed and the stream shuts down.
+    /// ntex has flushed the buffer and requests a graceful shutdown.
     Shutdown,
-    /// The stream is over, at once.
+    /// The stream failed or must close immediately.
     Over,
 }
 
@@ -174,18 +174,19 @@ async fn move_bytes(socket: Rc<Socket>, ctx: IoContext) {
     })
     .await;
     socket.gate.kept_open().await;
-    // ntex reports a stream that shuts down like one that is over (3.14: `poll_write_ready`), so the gate knows better.
+    // ntex 3.14 (`poll_write_ready`) can report a graceful shutdown as a termination, so also check the gate's linger
+    // flag.
     if matches!(done, Done::Shutdown) || socket.gate.lingers.get() {
         socket.write(&ctx);
         socket.close_sending();
-        // Boxed, since it is the end of few and would make every idle socket larger.
+        // Boxed, because few sockets reach this point and the future would enlarge every idle task.
         let _ = Box::pin(timeout(LINGER, socket.read_to_the_end(&ctx))).await;
     }
     ctx.stop(None);
 }
 
 impl Socket {
-    /// Ready when nothing more will be read.
+    /// Reads available bytes. Returns `Ready` when reading has ended.
     fn poll_read(&self, ctx: &IoContext, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             match std::task::ready!(ctx.poll_read_ready(cx)) {
@@ -199,7 +200,7 @@ impl Socket {
             match self.read(ctx) {
                 Ok(IoTaskStatus::Io) => {}
                 Ok(IoTaskStatus::Pause) => {
-                    // Ask again: it registers for the moment reading goes on.
+                    // Poll again to register the waker for when reading resumes.
                     if ctx.poll_read_ready(cx).is_pending() {
                         return Poll::Pending;
                     }
@@ -214,7 +215,7 @@ impl Socket {
         }
     }
 
-    /// Reads once. `WouldBlock` when there is nothing.
+    /// Reads once. Returns `WouldBlock` if no bytes are available.
     fn read(&self, ctx: &IoContext) -> io::Result<IoTaskStatus> {
         SCRATCH.with_borrow_mut(|scratch| {
             let read = self.receive(scratch)?;
@@ -226,8 +227,9 @@ impl Socket {
         })
     }
 
-    /// A client that leaves while messages are on their way to it resets the connection, and the next write reports that before
-    /// its last packets are read: they are still in the kernel, whatever the runtime knows of the socket.
+    /// Reads the remaining bytes after a failed write, ignoring the runtime's readiness state. A client that closes
+    /// with unread messages resets the connection, and the next write reports the reset while the client's last packets
+    /// are still in the kernel's buffer.
     fn read_the_rest(&self, ctx: &IoContext) {
         SCRATCH.with_borrow_mut(|scratch| {
             for _ in 0..LAST_READS_MAX {
@@ -250,8 +252,8 @@ impl Socket {
         ctx.update_read_status(buf, Ok(bytes.len()))
     }
 
-    /// Bytes from the kernel. What leaves room in the buffer has emptied the socket: it is marked so, as tokio's own streams
-    /// do, which saves the call that would find nothing after each packet.
+    /// Reads from the kernel. A short read means that the socket is empty, so readiness is cleared, as tokio's own
+    /// streams do. This saves one system call per packet.
     fn receive(&self, into: &mut [u8]) -> io::Result<usize> {
         let mut received = None;
         let outcome = self.tcp.try_io(Interest::READABLE, || {
@@ -292,7 +294,7 @@ impl Socket {
         ctx.with_write_buf(|pages| self.write_pages(pages))
     }
 
-    /// Writes what the socket takes. True when it took anything.
+    /// Writes until the socket would block. Returns true if any bytes were written.
     fn write_pages(&self, pages: &mut BytePages) -> io::Result<bool> {
         let mut written = false;
         while let Some(mut page) = pages.take() {
@@ -301,7 +303,7 @@ impl Socket {
             }
             let sent = match self.gate.may_write() {
                 true => self.tcp.try_write(page.as_ref()),
-                false => Err(io::Error::other("the lease ran out")),
+                false => Err(io::Error::other("the lease expired")),
             };
             page.advance_to(*sent.as_ref().unwrap_or(&0));
             pages.prepend(page);
@@ -323,7 +325,7 @@ impl Socket {
 
     async fn read_to_the_end(&self, ctx: &IoContext) {
         self.gate.close();
-        // Whether or not the connection's task is over and its stream with it.
+        // Keep reading even if the connection's task and its ntex stream have already ended.
         while self.tcp.readable().await.is_ok() {
             match self.read(ctx) {
                 Ok(IoTaskStatus::Stop) => return,

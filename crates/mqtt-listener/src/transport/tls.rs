@@ -1,7 +1,7 @@
-//! TLS over ntex's buffers, with rustls.
+//! A rustls-based TLS filter for ntex.
 //!
-//! ntex has such a layer, too. It drops the alert of a handshake that fails, and the client never learns why it is refused
-//! (RFC 8446, 6.2). Here every record that rustls has made goes out, and only then the connection ends.
+//! ntex's own TLS filter drops the alert of a failed handshake, so the client never learns why it was rejected (RFC
+//! 8446, 6.2). This filter sends every record that rustls produces before the connection closes.
 
 use ntex::{
     io::{Filter, FilterBuf, FilterLayer, Io, Layer},
@@ -15,24 +15,23 @@ use std::{
     task::Poll,
 };
 
-/// The layer.
 #[derive(Debug)]
 pub(crate) struct Tls {
     session: RefCell<ServerConnection>,
-    /// Why the handshake failed. Boxed, since each client has room for it.
+    /// Why the handshake failed. Boxed to keep the filter small for every connection.
     fault: RefCell<Option<Box<rustls::Error>>>,
 }
 
-/// Puts the layer in place; [`handshake`] is to follow.
+/// Adds the TLS filter. Call [`handshake`] next.
 pub(crate) fn begin<F: Filter>(io: Io<F>, config: Arc<ServerConfig>) -> Result<Io<Layer<Tls, F>>, rustls::Error> {
     let mut session = ServerConnection::new(config)?;
     session.set_buffer_limit(Some(io.cfg().write_page_size().capacity()));
     Ok(io.add_filter(Tls { session: RefCell::new(session), fault: RefCell::new(None) }))
 }
 
-/// Waits for the end of the handshake. Where it fails, the alert is in the buffer, and a close of the connection sends it.
+/// Waits for the handshake to finish. On failure the alert is in the write buffer, and closing the connection sends it.
 pub(crate) async fn handshake<F: Filter>(io: &Io<Layer<Tls, F>>) -> io::Result<()> {
-    // What came before the layer was there may have been answered already.
+    // Bytes that arrived before the filter was added may already have produced a response.
     let mut is_open = io.flush(false).await.is_ok();
     loop {
         if let Some(fault) = io.filter().fault.borrow_mut().take() {
@@ -50,7 +49,8 @@ pub(crate) async fn handshake<F: Filter>(io: &Io<Layer<Tls, F>>) -> io::Result<(
 }
 
 impl Tls {
-    /// What the client has shown: the name that it asked for, and its certificates, its own first.
+    /// Returns the rustls connection, which has the requested server name and the client's certificate chain (leaf
+    /// first).
     pub(crate) fn session(&self) -> Ref<'_, ServerConnection> {
         self.session.borrow()
     }
@@ -64,13 +64,13 @@ impl FilterLayer for Tls {
             None => Ok(false),
         });
         if !session.is_handshaking() {
-            // rustls holds its answer to a new key back until the next write.
+            // rustls holds back its response to a key update until the next write, so trigger one.
             let _ = session.writer().write(&[]);
         }
         buf.with_write_buffers(|_, records| write_records(&mut session, records))?;
         match read {
             Ok(false) => {}
-            // Whoever shakes hands ends the connection.
+            // `handshake` reports the error, and its caller closes the connection.
             Err(fault) if session.is_handshaking() => *self.fault.borrow_mut() = Some(Box::new(fault)),
             Ok(true) | Err(_) => buf.io().close(),
         }
@@ -85,7 +85,7 @@ impl FilterLayer for Tls {
                 page.advance_to(written);
                 let has_rest = plain.prepend(page);
                 write_records(&mut session, records)?;
-                // Before the end of the handshake the session takes so much and no more.
+                // During the handshake, rustls buffers only a limited amount of plaintext.
                 if has_rest && written == 0 {
                     break;
                 }
@@ -103,14 +103,14 @@ impl FilterLayer for Tls {
     }
 }
 
-/// True when the client has ended the session.
+/// Decrypts `records` into `plain`. Returns true if the client has sent `close_notify`.
 fn decrypt(
     session: &mut ServerConnection,
     records: &mut BytesMut,
     plain: &mut BytesMut,
 ) -> Result<bool, rustls::Error> {
     while !records.is_empty() {
-        // Reading from memory fails only where the session has no room left, and then there is something to take out of it.
+        // Reading from memory fails only if rustls's buffer is full, and the code below empties that buffer.
         let taken = session.read_tls(records).unwrap_or(0);
         let has_ended = session.process_new_packets()?.peer_has_closed();
         let before = plain.len();

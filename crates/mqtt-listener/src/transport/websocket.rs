@@ -1,5 +1,5 @@
-//! The WebSocket upgrade of RFC 6455, 4.2, as MQTT uses it (MQTT 5.0, 6): path `/mqtt` or none, sub-protocol `mqtt`, binary
-//! frames. After it, ntex's WebSocket filter lies between the socket and the MQTT bytes; it refuses text frames.
+//! The WebSocket upgrade (RFC 6455, 4.2) for MQTT (MQTT 5.0, 6): path `/mqtt` or `/`, subprotocol `mqtt`, binary
+//! frames. After the upgrade, ntex's WebSocket filter carries the MQTT bytes and rejects text frames.
 
 use ntex::{
     codec::Decoder,
@@ -8,40 +8,40 @@ use ntex::{
     ws,
 };
 
-/// The usual path, and what clients ask for whose address has none.
+/// The conventional path, and `/` for clients whose URL has no path.
 const PATHS: [&str; 3] = ["/mqtt", "/mqtt/", "/"];
-/// Sub-protocol names: MQTT-6.0.0-3, and what MQTT 3.1 clients still send.
+/// Accepted subprotocols: the one of MQTT-6.0.0-3, and the legacy name that MQTT 3.1 clients send.
 const PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
-/// Longest request head.
+/// The maximum size of the request line and headers.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
-/// What a frame may carry besides one packet of the largest size.
+/// How many bytes a frame may carry in addition to one maximum-size packet.
 const FRAME_OVERHEAD: usize = 64 * 1024;
 
-/// Why a request is no upgrade to MQTT, with the status it is answered.
+/// Why a WebSocket upgrade failed. The variant determines the HTTP status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Refused {
-    /// No HTTP request, or no upgrade to WebSocket with the sub-protocol of MQTT.
+    /// The request is not HTTP, or not a WebSocket upgrade with an MQTT subprotocol.
     BadRequest,
-    /// Another path.
+    /// The path is not one of [`PATHS`].
     NotFound,
-    /// Not GET.
+    /// The method is not GET.
     MethodNotAllowed,
-    /// Another version of WebSocket.
+    /// The WebSocket version is not 13.
     WrongVersion,
-    /// The request head is too long.
+    /// The request line and headers exceed [`HEAD_BYTES_MAX`].
     TooLong,
-    /// The client went away.
     Gone,
 }
 
-/// What matters of a request.
+/// The fields of an upgrade request that the response needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Upgrade {
     key: String,
     protocol: &'static str,
 }
 
-/// Reads the request and answers 101, or answers why not. The stream is given back in both cases.
+/// Reads the upgrade request and responds with status 101. On failure, returns the stream so that the caller can send
+/// the error response.
 pub(crate) async fn upgrade<F: Filter>(
     io: Io<F>,
     packet_bytes_max: u32,
@@ -71,7 +71,7 @@ pub(crate) async fn upgrade<F: Filter>(
 }
 
 impl Refused {
-    /// The answer, complete, with a line for whoever set up the client.
+    /// Returns the complete HTTP error response, with the reason as its body.
     pub(crate) fn answer(self) -> String {
         let (status, more) = match self {
             Refused::BadRequest => ("400 Bad Request", ""),
@@ -89,20 +89,21 @@ impl Refused {
         )
     }
 
-    /// The reason in words.
     pub(crate) fn why(self) -> &'static str {
         match self {
-            Refused::BadRequest => "not an upgrade to WebSocket with the sub-protocol mqtt: this is an MQTT listener",
+            Refused::BadRequest => {
+                "this is an MQTT listener; the request must be a WebSocket upgrade with the sub-protocol mqtt"
+            }
             Refused::NotFound => "MQTT over WebSocket is at the path /mqtt",
-            Refused::MethodNotAllowed => "an upgrade to WebSocket is a GET",
-            Refused::WrongVersion => "only version 13 of WebSocket is spoken here",
-            Refused::TooLong => "the head of the request is too long",
+            Refused::MethodNotAllowed => "a WebSocket upgrade must use the GET method",
+            Refused::WrongVersion => "only WebSocket version 13 is supported",
+            Refused::TooLong => "the request headers are too large",
             Refused::Gone => "",
         }
     }
 }
 
-/// Takes a request head off the stream, the empty line included.
+/// Decodes the request line and headers, including the terminating empty line.
 struct RequestHead;
 
 impl Decoder for RequestHead {

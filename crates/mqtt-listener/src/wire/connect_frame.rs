@@ -1,4 +1,5 @@
-//! The version of a CONNECT, and what the codecs let pass in it (MQTT 5.0, 3.1; MQTT 3.1.1, 3.1; MQTT 3.1, 3.1).
+//! Detects the protocol version of a CONNECT and performs the checks that the codecs omit (section 3.1 of MQTT 5.0,
+//! 3.1.1 and 3.1).
 
 use super::{
     cursor::{Cursor, Names},
@@ -21,15 +22,15 @@ const NAME_31: &[u8] = b"MQIsdp";
 /// Protocol name since MQTT 3.1.1.
 const NAME: &[u8] = b"MQTT";
 
-/// What matters of a CONNECT before it is decoded.
+/// The information about a CONNECT that is needed before it is decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ConnectFrame {
     pub(crate) protocol: Protocol,
-    /// The will's message expiry is 0: see [`properties::take`].
+    /// Set if the will's message expiry is 0: see [`properties::take`].
     pub(crate) behind_no_expiry: Option<usize>,
 }
 
-/// What is found on the way through a CONNECT.
+/// The values collected while a CONNECT is validated.
 struct Found {
     flags: u8,
     has_id: bool,
@@ -37,14 +38,14 @@ struct Found {
 }
 
 impl ConnectFrame {
-    /// Looks at the body of a CONNECT.
+    /// Validates the body of a CONNECT.
     pub(crate) fn parse(body: &[u8], names: Names) -> Result<Self, DecodeFault> {
         let mut cursor = Cursor::new(body);
         let protocol = version(&mut cursor)?;
         let Found { flags, has_id, behind_no_expiry } =
             rest(&mut cursor, protocol, names).map_err(|flaw| flaw.of(protocol))?;
         if !has_id && flags & CLEAN == 0 && protocol != Protocol::V5 {
-            return Err(DecodeFault::EmptyClientId(protocol)); // the codec would refuse it without saying why
+            return Err(DecodeFault::EmptyClientId(protocol)); // the codec would reject it without a specific error
         }
         Ok(ConnectFrame { protocol, behind_no_expiry })
     }
@@ -53,7 +54,7 @@ impl ConnectFrame {
 fn version(cursor: &mut Cursor<'_>) -> Result<Protocol, DecodeFault> {
     let name = cursor.binary().map_err(|_| DecodeFault::NotMqtt)?;
     if name != NAME && name != NAME_31 {
-        return Err(DecodeFault::NotMqtt); // MQTT-3.1.2-1: may close without an answer
+        return Err(DecodeFault::NotMqtt); // MQTT-3.1.2-1: the server may close without a response
     }
     match (name, cursor.byte().map_err(|_| DecodeFault::NotMqtt)?) {
         (NAME_31, 3) => Ok(Protocol::V31),
@@ -72,7 +73,7 @@ fn flags_are_valid(flags: u8, protocol: Protocol) -> bool {
     reserved_fits && will_fits && qos_fits && password_fits // MQTT-3.1.2-3
 }
 
-/// Walks from the flags to the end of the packet.
+/// Validates the packet from the connect flags to its end.
 fn rest(cursor: &mut Cursor<'_>, protocol: Protocol, names: Names) -> Checked<Found> {
     let flags = cursor.byte()?;
     if !flags_are_valid(flags, protocol) {
@@ -94,7 +95,7 @@ fn rest(cursor: &mut Cursor<'_>, protocol: Protocol, names: Names) -> Checked<Fo
         names.take(cursor)?; // topic
         cursor.binary()?; // payload
     }
-    // MQTT-3.1.2-17, -19: what the flags promise is there.
+    // MQTT-3.1.2-17, -19: the fields that the flags announce must be present.
     if flags & USERNAME != 0 {
         names.take(cursor).map_err(|_| Flaw::Unanswered)?;
     }
@@ -105,7 +106,8 @@ fn rest(cursor: &mut Cursor<'_>, protocol: Protocol, names: Names) -> Checked<Fo
     if cursor.is_empty() { Ok(found) } else { Err(Flaw::Malformed) }
 }
 
-/// A CONNECT of MQTT 3.1 as one of 3.1.1: another name and level, two bytes shorter, the rest as it is.
+/// Rewrites the body of an MQTT 3.1 CONNECT as a complete 3.1.1 packet: replaces the protocol name and level, which
+/// makes it two bytes shorter, and clears the reserved flag.
 pub(crate) fn as_311(body_of_31: &[u8]) -> Vec<u8> {
     let rest = body_of_31.get(2 + NAME_31.len() + 1..).unwrap_or_default();
     let mut body = Vec::with_capacity(body_of_31.len() + 5);

@@ -1,10 +1,10 @@
-//! Walks over the fields of a packet without decoding them.
+//! A cursor that reads the fields of a packet without copying them.
 
-/// What is left of a packet's body.
+/// The unread part of a packet's body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor<'a>(&'a [u8]);
 
-/// The packet ends inside a field, or a field is not well formed.
+/// A field is truncated or malformed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Short;
 
@@ -17,7 +17,7 @@ impl<'a> Cursor<'a> {
         self.0.is_empty()
     }
 
-    /// Bytes left.
+    /// Returns the number of unread bytes.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
@@ -45,24 +45,24 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Binary data or a string: two bytes of length, then the bytes.
+    /// Reads a binary or string field, which has a two-byte length prefix.
     pub(crate) fn binary(&mut self) -> Result<&'a [u8], Short> {
         let len = self.two_bytes()?;
         self.take(usize::from(len))
     }
 
-    /// Text: UTF-8 without U+0000 (MQTT-1.5.4-1, -2).
+    /// Reads a string, which must be UTF-8 without U+0000 (MQTT-1.5.4-1, -2).
     pub(crate) fn text(&mut self) -> Result<&'a str, Short> {
         let text = std::str::from_utf8(self.binary()?).map_err(|_| Short)?;
         if text.as_bytes().contains(&0) { Err(Short) } else { Ok(text) }
     }
 
-    /// A packet identifier; `None` for 0, which is none (MQTT-2.2.1-3).
+    /// Reads a packet identifier. Returns `None` for the invalid value 0 (MQTT-2.2.1-3).
     pub(crate) fn packet_id(&mut self) -> Result<Option<std::num::NonZeroU16>, Short> {
         self.two_bytes().map(std::num::NonZeroU16::new)
     }
 
-    /// A variable byte integer (MQTT 5.0, 1.5.5).
+    /// Reads a variable byte integer (MQTT 5.0, 1.5.5).
     pub(crate) fn variable(&mut self) -> Result<usize, Short> {
         let mut value = 0;
         for place in 0..4 {
@@ -75,29 +75,30 @@ impl<'a> Cursor<'a> {
         Err(Short)
     }
 
-    /// Properties: a variable byte integer of length, then the bytes.
+    /// Reads the property block, which is prefixed with its length as a variable byte integer.
     pub(crate) fn properties(&mut self) -> Result<&'a [u8], Short> {
         let len = self.variable()?;
         self.take(len)
     }
 }
 
-/// Whether text holds a control character or a non-character, which a receiver may refuse (MQTT 5.0, 1.5.4).
+/// Returns true if the text contains a control character or a non-character, which a receiver may reject (MQTT 5.0,
+/// 1.5.4).
 pub(crate) fn has_unwanted_character(text: &str) -> bool {
     text.chars().any(|c| c.is_control() || u32::from(c) & 0xFFFE == 0xFFFE || ('\u{FDD0}'..='\u{FDEF}').contains(&c))
 }
 
-/// Which names are taken: client ids, user names, topics and filters.
+/// Which characters are accepted in client ids, usernames, topics and filters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Names {
-    /// Any text that MQTT allows; devices in the field send control characters.
+    /// Accepts any string that MQTT allows, because some real devices send control characters.
     Any,
-    /// None with a character that a receiver may refuse, as outside test suites expect.
+    /// Rejects control characters and non-characters, as third-party test suites expect.
     Plain,
 }
 
 impl Names {
-    /// A name off the cursor.
+    /// Reads a string and checks it against the policy.
     pub(crate) fn take<'a>(self, cursor: &mut Cursor<'a>) -> Result<&'a str, Short> {
         let name = cursor.text()?;
         if self.allows(name) { Ok(name) } else { Err(Short) }

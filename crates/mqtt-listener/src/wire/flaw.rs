@@ -1,23 +1,23 @@
-//! What a check of a frame may find.
+//! The errors that frame validation can report.
 
 use super::cursor::Short;
 use rollcall_session::DecodeFault;
 use rollcall_types::Protocol;
 
-/// What is wrong with a packet.
+/// How a packet violates the specification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flaw {
-    /// It cannot be parsed by the rules of its form.
+    /// The packet cannot be parsed.
     Malformed,
-    /// It can be parsed, and says what is not allowed.
+    /// The packet can be parsed but its content is not allowed.
     Protocol,
-    /// The client id is text that is not accepted.
+    /// The client id contains a disallowed character.
     ClientId,
-    /// It breaks off where no answer is of use: the close alone, which is all that MQTT-4.13.1-1 asks for.
+    /// The packet is invalid and a response would be useless. The server only closes the connection, which satisfies
+    /// MQTT-4.13.1-1.
     Unanswered,
 }
 
-/// The result of a check.
 pub(crate) type Checked<T> = Result<T, Flaw>;
 
 impl From<Short> for Flaw {

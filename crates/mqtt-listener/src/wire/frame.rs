@@ -1,4 +1,4 @@
-//! The fixed header (MQTT 5.0, 2.1): where a packet begins and ends.
+//! Parses the fixed header (MQTT 5.0, 2.1) to find packet boundaries.
 
 /// First byte of CONNECT.
 pub(crate) const CONNECT: u8 = 0x10;
@@ -7,7 +7,7 @@ const DUP: u8 = 0x08;
 /// First bytes of PUBREL, SUBSCRIBE and UNSUBSCRIBE with DUP.
 const WITH_DUP_IN_31: [u8; 3] = [0x6A, 0x8A, 0xAA];
 
-/// Where a packet lies in the buffer.
+/// The first byte and the size of a packet at the start of the buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Frame {
     first: u8,
@@ -15,19 +15,19 @@ pub(crate) struct Frame {
     body: usize,
 }
 
-/// Why bytes cannot begin a packet.
+/// Why a fixed header is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FrameFault {
-    /// The length has more bytes than it needs (MQTT-1.5.5-1).
+    /// The Remaining Length does not use the minimum number of bytes (MQTT-1.5.5-1).
     Malformed,
-    /// The length has more than four bytes: nobody knows where the next packet begins.
+    /// The Remaining Length has more than four bytes, so the packet boundary is unknown.
     Endless,
     /// The packet is larger than allowed.
     TooLarge,
 }
 
 impl Frame {
-    /// Bytes of the whole packet.
+    /// Returns the size of the whole packet in bytes.
     pub(crate) fn len(&self) -> usize {
         self.header + self.body
     }
@@ -36,19 +36,20 @@ impl Frame {
         self.first >> 4 == CONNECT >> 4
     }
 
-    /// MQTT 3.1 does not use the lower bits of CONNECT's first byte, later versions reserve them.
+    /// Returns true if any of the low four bits of the first byte is set. For CONNECT, MQTT 3.1 ignores them and later
+    /// versions reserve them.
     pub(crate) fn has_flags(&self) -> bool {
         self.first & 0x0F != 0
     }
 
-    /// The packet without its fixed header; the buffer must hold all of it.
+    /// Returns the packet without its fixed header. `src` must contain the whole packet.
     pub(crate) fn body<'a>(&self, src: &'a [u8]) -> &'a [u8] {
         src.get(self.header..self.len()).unwrap_or_default()
     }
 }
 
-/// Looks at a fixed header without consuming it; `None` when more bytes are needed. A packet too large is refused as
-/// soon as its length is known, not when it has arrived.
+/// Parses a fixed header without consuming it. Returns `None` if more bytes are needed. An oversized packet is rejected
+/// as soon as its length is known, before its body arrives.
 pub(crate) fn peek(src: &[u8], most: u32) -> Result<Option<Frame>, FrameFault> {
     let Some((first, rest)) = src.split_first() else {
         return Ok(None);
@@ -74,7 +75,8 @@ pub(crate) fn peek(src: &[u8], most: u32) -> Result<Option<Frame>, FrameFault> {
     Err(FrameFault::Endless)
 }
 
-/// MQTT 3.1 lets a client repeat SUBSCRIBE, UNSUBSCRIBE and PUBREL with DUP; later versions and the codec do not.
+/// Clears the DUP flag of SUBSCRIBE, UNSUBSCRIBE and PUBREL. MQTT 3.1 allows it on retransmissions, but later versions
+/// and the codec do not.
 pub(crate) fn clear_dup_of_31(src: &mut [u8]) {
     if let Some(first) = src.first_mut()
         && WITH_DUP_IN_31.contains(first)

@@ -1,5 +1,6 @@
-//! Bytes to packets. ntex-mqtt's codecs do the decoding; before it each frame is complete and is checked for what they
-//! let pass, so that a publish is never in pieces and no length inside a frame reaches beyond it.
+//! Decodes bytes into packets with the ntex-mqtt codecs. Each frame is first buffered completely and validated more
+//! strictly than the codecs do. A publish therefore never arrives in chunks, and no length field points beyond its
+//! frame.
 
 mod connect_frame;
 mod cursor;
@@ -22,13 +23,12 @@ use std::cell::Cell;
 
 use crate::translate;
 
-/// The decoder of one connection. It learns the version from CONNECT, which it looks at without consuming it.
+/// The codec of one connection. It detects the protocol version by peeking at the CONNECT.
 pub(crate) struct Wire {
     protocol: Cell<Option<Protocol>>,
     packet_bytes_max: u32,
     client_packet_bytes_max: Cell<u32>,
     names: Names,
-    /// Whether refusals carry a reason string for the client.
     explains: Cell<bool>,
     pub(crate) v3: v3::codec::Codec,
     pub(crate) v5: v5::codec::Codec,
@@ -47,17 +47,16 @@ impl Wire {
         }
     }
 
-    /// The version, once CONNECT named it.
+    /// Returns the protocol version, or `None` before CONNECT.
     pub(crate) fn protocol(&self) -> Option<Protocol> {
         self.protocol.get()
     }
 
-    /// Maximum Packet Size of the client; 0 is none.
+    /// Returns the client's Maximum Packet Size; 0 means no limit.
     pub(crate) fn client_packet_bytes_max(&self) -> u32 {
         self.client_packet_bytes_max.get()
     }
 
-    /// Whether refusals carry a reason string for the client.
     pub(crate) fn explains(&self) -> bool {
         self.explains.get()
     }
@@ -66,7 +65,8 @@ impl Wire {
         DecodeFault::Malformed(self.protocol.get())
     }
 
-    /// CONNECT: the version decides the codec, and MQTT 3.1 is dressed as 3.1.1, which differs in nothing else.
+    /// Decodes a CONNECT with the codec for its version. An MQTT 3.1 CONNECT is first rewritten as 3.1.1, because the
+    /// rest of its format is identical.
     fn decode_connect(&self, frame: &Frame, src: &mut BytesMut) -> Result<Option<Packet>, DecodeFault> {
         if !frame.is_connect() {
             return Err(DecodeFault::NotMqtt);
@@ -100,7 +100,8 @@ impl Wire {
         translate::v3::packet(decoded, protocol).ok_or_else(|| self.malformed()).map(Some)
     }
 
-    /// `behind_no_expiry`: a message expiry of 0 ends so many bytes before the packet. The codec is given another.
+    /// Decodes an MQTT 5 packet. The codec rejects a message expiry of 0, so the value is patched to 1 and restored
+    /// after decoding. The last argument is the number of packet bytes after such a value.
     fn decode_v5(
         &self,
         frame: &Frame,
@@ -118,7 +119,8 @@ impl Wire {
             return Err(self.malformed());
         }
         if let v5::codec::Decoded::Packet(v5::codec::Packet::Connect(connect), _) = &decoded {
-            // MQTT 5.0, 3.1.2.11.7: must not in acknowledgements, and is not wanted elsewhere.
+            // MQTT 5.0, 3.1.2.11.7: Request Problem Information 0 forbids reason strings in acknowledgements. They are
+            // then omitted from all packets.
             self.explains.set(self.explains() && connect.request_problem_info);
             if let Some(most) = connect.max_packet_size {
                 self.client_packet_bytes_max.set(most.get());
@@ -141,10 +143,10 @@ impl Decoder for Wire {
     fn decode(&self, src: &mut BytesMut) -> Result<Option<Packet>, DecodeFault> {
         let protocol = self.protocol.get();
         if protocol.is_none() && src.first().is_some_and(|first| first >> 4 != frame::CONNECT >> 4) {
-            return Err(DecodeFault::NotMqtt); // without waiting for the rest of whatever it is
+            return Err(DecodeFault::NotMqtt); // fail without waiting for more bytes
         }
         if let (Some(protocol), Some(0..=0x0F)) = (protocol, src.first()) {
-            return Err(DecodeFault::ProtocolError(Some(protocol))); // MQTT 5.0, table 2-1: forbidden, whatever follows
+            return Err(DecodeFault::ProtocolError(Some(protocol))); // MQTT 5.0, table 2-1: packet type 0 is forbidden
         }
         let frame = match frame::peek(src, self.packet_bytes_max) {
             Ok(Some(frame)) => frame,
@@ -160,7 +162,8 @@ impl Decoder for Wire {
             return self.decode_connect(&frame, src);
         };
         if frame.is_connect() && !frame.has_flags() {
-            // A second CONNECT is out of order whatever it says, and its codec might be another's.
+            // A second CONNECT is always a protocol error. Do not decode it, because it might use another protocol
+            // version.
             src.advance_to(frame.len());
             return Ok(Some(translate::second_connect(protocol)));
         }

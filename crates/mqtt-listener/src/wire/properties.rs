@@ -1,64 +1,51 @@
-//! The properties of MQTT 5 (2.2.2): which there are, where each may stand, how often, and which values it may have.
-//! Nothing is kept: the codec reads the values afterwards.
+//! Validates MQTT 5 properties (2.2.2): known identifiers, permitted packets, duplicates and value ranges. The values
+//! are not stored; the codec decodes them afterwards.
 
 use super::{
     cursor::Cursor,
     flaw::{Checked, Flaw},
 };
 
-/// Where properties of a client stand.
+/// The packet, or the part of a packet, in which a client sends properties.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Place {
-    /// CONNECT.
     Connect,
     /// The will in a CONNECT.
     Will,
-    /// PUBLISH.
     Publish,
     /// PUBACK, PUBREC, PUBREL, PUBCOMP.
     Ack,
-    /// SUBSCRIBE.
     Subscribe,
-    /// UNSUBSCRIBE.
     Unsubscribe,
-    /// DISCONNECT.
     Disconnect,
-    /// AUTH.
     Auth,
 }
 
-/// The form of a value, and the values allowed.
+/// The data type of a property and its permitted values.
 #[derive(Clone, Copy)]
 enum Form {
-    /// 0 or 1.
+    /// One byte with the value 0 or 1.
     Bit,
-    /// Any two bytes.
     Two,
-    /// Two bytes, not 0.
     TwoNotZero,
-    /// Any four bytes.
     Four,
-    /// Four bytes, not 0.
     FourNotZero,
-    /// A variable byte integer, not 0.
     VariableNotZero,
-    /// Text.
     Text,
-    /// Text that is a topic name without wildcards.
+    /// A string without topic wildcards.
     TopicName,
-    /// Bytes.
     Binary,
-    /// Two texts; the one property that may be there more than once.
+    /// The type of User Property, the only property that a client may repeat.
     Pair,
 }
 
 const MESSAGE_EXPIRY: u8 = 0x02;
 const AUTHENTICATION_METHOD: u8 = 0x15;
 const AUTHENTICATION_DATA: u8 = 0x16;
-/// Identifiers are below this, so that those seen fit the bits of a number.
+/// All property identifiers are below this value, so a `u64` bit set can track them.
 const IDENTIFIERS: u8 = 64;
 
-/// Table 2-4, the places being those where a client sends it.
+/// Returns a property's type and the packets in which a client may send it (MQTT 5.0, table 2-4).
 fn known(identifier: u8) -> Option<(Form, &'static [Place])> {
     use Place::{Ack, Auth, Connect, Disconnect, Publish, Subscribe, Unsubscribe, Will};
     Some(match identifier {
@@ -67,7 +54,7 @@ fn known(identifier: u8) -> Option<(Form, &'static [Place])> {
         0x03 => (Form::Text, &[Publish, Will]),
         0x08 => (Form::TopicName, &[Publish, Will]),
         0x09 => (Form::Binary, &[Publish, Will]),
-        0x0B => (Form::VariableNotZero, &[Subscribe]), // in PUBLISH only from a server (MQTT-3.3.4-6)
+        0x0B => (Form::VariableNotZero, &[Subscribe]), // only a server may send it in PUBLISH (MQTT-3.3.4-6)
         0x11 => (Form::Four, &[Connect, Disconnect]),
         AUTHENTICATION_METHOD => (Form::Text, &[Connect, Auth]),
         AUTHENTICATION_DATA => (Form::Binary, &[Connect, Auth]),
@@ -76,10 +63,10 @@ fn known(identifier: u8) -> Option<(Form, &'static [Place])> {
         0x1F => (Form::Text, &[Ack, Disconnect, Auth]),
         0x21 => (Form::TwoNotZero, &[Connect]),
         0x22 => (Form::Two, &[Connect]),
-        0x23 => (Form::Two, &[Publish]), // 0 has a code of its own, which the session gives
+        0x23 => (Form::Two, &[Publish]), // the session rejects alias 0 with a specific reason code
         0x26 => (Form::Pair, &[Connect, Will, Publish, Ack, Subscribe, Unsubscribe, Disconnect, Auth]),
         0x27 => (Form::FourNotZero, &[Connect]),
-        0x1C => (Form::Text, &[Disconnect]), // of servers, but nothing forbids it
+        0x1C => (Form::Text, &[Disconnect]), // meant for servers, but not forbidden for clients
         // Only a server sends these.
         0x12 | 0x1A => (Form::Text, &[]),
         0x13 => (Form::Two, &[]),
@@ -88,8 +75,8 @@ fn known(identifier: u8) -> Option<(Form, &'static [Place])> {
     })
 }
 
-/// Takes properties, their length included, off the cursor and checks them. Where the message expiry is 0, which is
-/// allowed and the codec does not take: the bytes of the packet behind its value.
+/// Consumes and validates a property block, including its length prefix. If the message expiry is 0, which is valid but
+/// which the codec rejects, returns the number of packet bytes after that value.
 pub(crate) fn take(cursor: &mut Cursor<'_>, place: Place) -> Checked<Option<usize>> {
     let mut rest = Cursor::new(cursor.properties()?);
     let mut seen = 0_u64;
@@ -114,15 +101,15 @@ pub(crate) fn take(cursor: &mut Cursor<'_>, place: Place) -> Checked<Option<usiz
         }
     }
     let has = |identifier: u8| seen & (1 << identifier) != 0;
-    // MQTT 5.0, 3.1.2.11.10; in AUTH the method is always there (3.15.2.2.2).
+    // Authentication data requires a method (MQTT 5.0, 3.1.2.11.10). AUTH must always have a method (3.15.2.2.2).
     if has(AUTHENTICATION_DATA) && !has(AUTHENTICATION_METHOD) {
         return Err(Flaw::Protocol);
     }
     Ok(behind_no_expiry)
 }
 
-/// MQTT 5.0, 2.2.2.2 calls it malformed; brokers in the field answer with a protocol error wherever a property may be
-/// known to the client from another packet, and clients are tested against that.
+/// Returns the error for a property that is not permitted in this packet. MQTT 5.0, 2.2.2.2 calls that malformed. Other
+/// brokers report a protocol error for most packet types, and clients are tested against them.
 fn out_of_place(place: Place) -> Flaw {
     match place {
         Place::Subscribe | Place::Unsubscribe => Flaw::Malformed,

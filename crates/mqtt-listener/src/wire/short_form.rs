@@ -1,5 +1,5 @@
-//! Packets of MQTT 5 in their shortest form: without properties, and acknowledgements of success without the code
-//! (3.4.2.1, 3.14.2.1). The codec always writes both.
+//! Encodes MQTT 5 acknowledgements and DISCONNECT in their shortest form: without properties, and without the reason
+//! code on success (3.4.2.1, 3.14.2.1). The codec always writes both.
 
 use rollcall_session::{Outgoing, ReasonCode};
 
@@ -9,7 +9,7 @@ const PUBREL: u8 = 0x62;
 const PUBCOMP: u8 = 0x70;
 const DISCONNECT: u8 = 0xE0;
 
-/// The bytes of a packet that has a short form, and is one without properties.
+/// Returns the short encoding, or `None` if the packet has no short form or needs properties.
 pub(crate) fn short_form(outgoing: &Outgoing) -> Option<Vec<u8>> {
     let (first, packet_id, code) = match outgoing {
         Outgoing::PubAck(packet_id, code) => (PUBACK, Some(*packet_id), *code),

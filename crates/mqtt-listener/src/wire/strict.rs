@@ -1,7 +1,7 @@
-//! What ntex-mqtt 8.2.1 lets pass and the standards do not, and what it refuses without saying why: each frame is
-//! checked from end to end before it is decoded, so that its fault has the code that the standard gives it.
+//! Validates each frame completely before it is decoded, so that errors get the reason code that the specification
+//! defines. ntex-mqtt 8.2.1 accepts some invalid packets and rejects others without a specific error.
 //!
-//! Numbers of statements are those of MQTT 5.0 unless said otherwise.
+//! Specification references are to MQTT 5.0 unless stated otherwise.
 
 use super::{
     cursor::{Cursor, Names},
@@ -29,7 +29,7 @@ const AUTH: u8 = 15;
 const RETAIN_HANDLING: u8 = 0x30;
 const NO_LOCAL: u8 = 0x04;
 
-/// Checks the body of a packet other than CONNECT; see [`properties::take`] for what it gives.
+/// Validates the body of a packet other than CONNECT. See [`properties::take`] for the return value.
 pub(crate) fn check(first: u8, body: &[u8], protocol: Protocol, names: Names) -> Result<Option<usize>, DecodeFault> {
     packet(first, body, protocol, names).map_err(|flaw| flaw.of(protocol))
 }
@@ -53,7 +53,7 @@ fn packet(first: u8, body: &[u8], protocol: Protocol, names: Names) -> Checked<O
         PINGREQ | PINGRESP if !body.is_empty() => return Err(Flaw::Unanswered),
         DISCONNECT => disconnect(&mut cursor, protocol)?,
         AUTH if protocol == Protocol::V5 => auth(&mut cursor)?,
-        // Only a server sends these, whatever they hold.
+        // Only a server may send these packet types.
         CONNACK | SUBACK | UNSUBACK | PINGRESP => return Err(Flaw::Protocol),
         _ => return Err(Flaw::Malformed), // CONNECT with flags, and AUTH in MQTT 3
     }
@@ -71,7 +71,7 @@ fn publish(cursor: &mut Cursor<'_>, flags: u8, protocol: Protocol, names: Names)
         return Err(Flaw::Malformed); // MQTT-3.3.2-2
     }
     if topic.is_empty() && protocol != Protocol::V5 {
-        return Err(Flaw::Malformed); // 3.1.1: MQTT-4.7.3-1; in MQTT 5 an alias may stand for it
+        return Err(Flaw::Malformed); // 3.1.1: MQTT-4.7.3-1; in MQTT 5 a topic alias may replace the topic
     }
     if qos > 0 {
         packet_id(cursor)?;
@@ -79,7 +79,7 @@ fn publish(cursor: &mut Cursor<'_>, flags: u8, protocol: Protocol, names: Names)
     if protocol == Protocol::V5 { properties::take(cursor, Place::Publish) } else { Ok(None) }
 }
 
-/// MQTT 5: the reason code and the properties may be left out (3.4.2.1, 3.4.2.2.1).
+/// In MQTT 5, the reason code and the properties are optional (3.4.2.1, 3.4.2.2.1).
 fn ack(cursor: &mut Cursor<'_>, kind: u8, protocol: Protocol) -> Checked<()> {
     packet_id(cursor)?;
     if protocol == Protocol::V5 && !cursor.is_empty() {
@@ -109,7 +109,7 @@ fn subscribe(cursor: &mut Cursor<'_>, protocol: Protocol, names: Names) -> Check
     while !cursor.is_empty() {
         let filter = names.take(cursor)?;
         let options = cursor.byte()?;
-        // MQTT-3.8.3-5, and QoS 3; 3.1.1: MQTT-3-8.3-4
+        // Reject reserved bits (MQTT-3.8.3-5) and QoS 3; 3.1.1: MQTT-3-8.3-4
         let reserved = if protocol == Protocol::V5 { 0xC0 } else { 0xFC };
         if options & reserved != 0 || options & 0x03 == 0x03 {
             return Err(Flaw::Malformed);
@@ -145,7 +145,8 @@ fn unsubscribe(cursor: &mut Cursor<'_>, protocol: Protocol, names: Names) -> Che
 
 fn disconnect(cursor: &mut Cursor<'_>, protocol: Protocol) -> Checked<()> {
     if protocol == Protocol::V5 && !cursor.is_empty() {
-        // Those of 3.14.2.1 that a client may send. Whoever sent a DISCONNECT reads no answer (MQTT-3.14.4-1).
+        // The reason codes of 3.14.2.1 that a client may send. A client reads no response after its DISCONNECT
+        // (MQTT-3.14.4-1).
         if !matches!(cursor.byte()?, 0x00 | 0x04 | 0x80..=0x83 | 0x90 | 0x93..=0x99) {
             return Err(Flaw::Unanswered);
         }
@@ -156,7 +157,8 @@ fn disconnect(cursor: &mut Cursor<'_>, protocol: Protocol) -> Checked<()> {
     Ok(())
 }
 
-/// Without a method there is no exchange to go on with (MQTT-4.12.0-6), and success may be left out with the rest.
+/// Requires a reason code and properties. The short form of AUTH, which omits both, has no method and so cannot
+/// continue an exchange (MQTT-4.12.0-6).
 fn auth(cursor: &mut Cursor<'_>) -> Checked<()> {
     if cursor.is_empty() {
         return Err(Flaw::Protocol);
@@ -170,7 +172,7 @@ fn auth(cursor: &mut Cursor<'_>) -> Checked<()> {
     properties::take(cursor, Place::Auth).map(drop)
 }
 
-/// MQTT-2.2.1-3: never 0.
+/// A packet identifier must not be 0 (MQTT-2.2.1-3).
 fn packet_id(cursor: &mut Cursor<'_>) -> Checked<()> {
     cursor.packet_id()?.map(drop).ok_or(Flaw::Protocol)
 }

@@ -1,4 +1,4 @@
-//! Users and policies as the cluster state on this node has them, compiled once for each change.
+//! Serves users and policies from this node's replica of the cluster state. Policies are compiled once per change.
 
 use crate::access::devices;
 use arc_swap::ArcSwap;
@@ -19,15 +19,16 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// [`UserSource`] over the replica of the cluster group; not available until the cluster is formed.
+/// Implements [`UserSource`] on the local replica of the cluster group. It is unavailable until the cluster is
+/// bootstrapped.
 pub(crate) struct ReplicatedAccounts {
     replication: Arc<Replication>,
     default_effect: Effect,
     compiled: ArcSwap<CompiledPolicies>,
     blocks: ArcSwap<CompiledBlocks>,
-    /// Revision of the state that `compiled` was made of; 0 before the first.
+    /// The access revision from which `compiled` was built, or 0 before the first build.
     revision: AtomicU64,
-    /// Tags of the policies that were reported for `%u` or `%c`. The API accepts no new ones, which bounds the set.
+    /// Tags of the policies whose `%u` or `%c` was logged. The API rejects new such policies, which bounds the set.
     warned_policies: Mutex<BTreeSet<u64>>,
 }
 
@@ -46,18 +47,18 @@ impl ReplicatedAccounts {
         accounts
     }
 
-    /// Looks whether somebody may have lost a right or got one, and compiles policies and block rules if so. Called after
-    /// each change of the cluster state. True when it may be.
+    /// Recompiles the policies and block rules if the access revision has changed, and returns true in that case. Call
+    /// it after each change of the cluster state.
     pub(crate) fn refresh(&self) -> bool {
         let applied = self.replication.groups().cluster().replica().read();
-        // Of a cluster that is formed it is never 0.
+        // The revision of a bootstrapped cluster is never 0.
         let revision = if applied.state.facts().is_some() { applied.state.rights_revision() } else { 0 };
         if revision == self.revision.load(Ordering::SeqCst) {
             return false;
         }
         let compiled = CompiledPolicies::new(applied.state.stored_policies(), self.default_effect);
         for (name, error) in compiled.problems() {
-            tracing::error!(policy = %name, %error, "a stored policy cannot be used and denies what it names");
+            tracing::error!(policy = %name, %error, "invalid stored policy; it denies the requests that it names");
         }
         for policy in applied.state.policies() {
             if let Some(pattern) = policy.pattern_with_mosquitto_variable()
@@ -72,11 +73,11 @@ impl ReplicatedAccounts {
         true
     }
 
-    /// Whether every change that was acknowledged before this call is in force here.
+    /// Returns true if every access change that was acknowledged before this call is in effect on this node.
     async fn catch_up(&self) -> bool {
         let caught_up = self.replication.states().catch_up_with_cluster().await.is_ok();
         let applied = self.replication.groups().cluster().replica().read();
-        // A backup's sessions come before its accounts count.
+        // A restore loads the sessions before the backup's users take effect.
         caught_up && !applied.state.is_restoring() && applied.state.rights_revision() == self.version()
     }
 }
@@ -129,8 +130,7 @@ impl UserSource for ReplicatedAccounts {
     }
 }
 
-/// Compiles policies anew whenever the cluster state has changed, and sees to it that those who are connected keep to
-/// them.
+/// Recompiles the policies whenever the cluster state changes, and enforces them on connected clients.
 pub(crate) async fn follow(
     replication: Arc<Replication>,
     accounts: Arc<ReplicatedAccounts>,
@@ -139,7 +139,7 @@ pub(crate) async fn follow(
     stop: CancellationToken,
 ) {
     let mut watch = replication.groups().cluster().replica().watch();
-    // What was there when the groups began has been read already.
+    // The constructor has loaded the initial state, so the first `refresh` may report no change.
     if let Some(certificates) = &certificates {
         certificates.set_registered(devices::active_authorities(&replication));
     }
@@ -158,7 +158,7 @@ pub(crate) async fn follow(
     }
 }
 
-/// Sees to it that sessions which are away keep to the policies, too.
+/// Enforces the policies on offline sessions.
 pub(crate) async fn watch_away(accounts: Arc<ReplicatedAccounts>, broker: Arc<Broker>, stop: CancellationToken) {
     stop.run_until_cancelled(broker.access.watch_away_sessions(|| accounts.catch_up())).await;
 }

@@ -1,8 +1,8 @@
-//! From the configuration to the authenticators of this node, in their order, and to the methods of enhanced
-//! authentication (MQTT 5.0, 4.12) that it offers.
+//! Builds this node's authenticator chain and its enhanced authentication methods (MQTT 5.0, 4.12) from the
+//! configuration.
 //!
-//! A new authenticator is an [`Authenticator`] in the crate of that name and an entry
-//! here; a new method is an [`EnhancedAuthenticator`] and an entry in [`offered`]. How either works is not here.
+//! To add an authenticator, implement [`Authenticator`] in its own crate and add it here. To add a method, implement
+//! [`EnhancedAuthenticator`] and add it to [`offered`].
 
 use crate::{
     access::devices::ReplicatedDevices,
@@ -21,10 +21,11 @@ use rollcall_cluster::CertificateState;
 use rollcall_contracts::{Authenticator, ConfiguredAuthenticator, DeviceRegistry, EnhancedAuthenticator};
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
-/// The least time between two fetches of a key set.
+/// Minimum time between two fetches of a JSON Web Key Set.
 const FETCHES_APART: Duration = Duration::from_secs(10);
 
-/// The methods of enhanced authentication that the configuration names. A client that names another is refused (0x8C).
+/// Returns the configured enhanced authentication methods. A client that requests any other method is rejected with
+/// 0x8C.
 pub(crate) fn offered(
     auth: &AuthConfig,
     admission: &Arc<Admission>,
@@ -33,17 +34,17 @@ pub(crate) fn offered(
     scram.then(|| Arc::new(ScramSha256::new(Arc::clone(admission))) as Arc<dyn EnhancedAuthenticator>).into_iter()
 }
 
-/// The authenticators, and what has to run for them.
+/// The configured authenticators and the key sets that they need refreshed.
 #[derive(Default)]
 pub(crate) struct Authenticators {
-    /// For each that the configuration names, unless it needs the cluster state.
+    /// One entry per configured authenticator; `None` for those that need the cluster state.
     read: Vec<Option<Arc<dyn Authenticator>>>,
-    /// Key sets to be kept.
+    /// Key sets that a background task must refresh.
     pub(crate) fetched: Vec<Arc<FetchedKeys>>,
 }
 
 impl Authenticators {
-    /// Those that the configuration names. The metrics recorder must be installed before.
+    /// Builds the configured authenticators. The metrics recorder must already be installed.
     pub(crate) fn of(auth: &AuthConfig) -> Result<Self, StartError> {
         let mut all = Authenticators::default();
         for named in &auth.authenticators {
@@ -58,7 +59,8 @@ impl Authenticators {
         Ok(all)
     }
 
-    /// All of them in their order; and the same to be shown, with the methods of enhanced authentication.
+    /// Returns the authenticator chain in configured order, and the list for the management API, which also includes
+    /// SCRAM.
     pub(crate) fn chain(
         self,
         auth: &AuthConfig,
@@ -71,7 +73,7 @@ impl Authenticators {
                 _ => read,
             };
             shown.push(ConfiguredAuthenticator { name: named.name(), kind: named.kind(), asked: asked.clone() });
-            // SCRAM is asked by its name, in AUTH packets.
+            // SCRAM is not part of the chain: clients request it by name and run it in AUTH packets.
             if *named != config::Authenticator::Scram {
                 chain.push(asked.map_or_else(Link::users, Link::other));
             }
@@ -92,21 +94,18 @@ impl Authenticators {
                 self.fetched.push(Arc::clone(&fetched));
                 Keys::Fetched(fetched)
             }
-            _ => return Err(Problem("set one of url and inline".to_owned())),
+            _ => return Err(Problem("set exactly one of url and inline".to_owned())),
         };
         Ok(Jwt::new("jwks", keys, rules))
     }
 }
 
-/// Whether the authenticators that a configuration names can be made of it: keys are read, nobody is asked.
-///
-/// # Errors
-/// With the first that cannot.
+/// Builds the configured authenticators and returns the first error. It reads key files but makes no network requests.
 pub(crate) fn check(auth: &AuthConfig) -> Result<(), StartError> {
     Authenticators::of(auth).map(drop)
 }
 
-/// What is wrong in a section, and what to set.
+/// An error message about one configuration section.
 struct Problem(String);
 
 impl From<SetupError> for Problem {
@@ -198,11 +197,11 @@ fn rules(
     Ok(ClaimRules::new(field, &claims, username_claim, acl_claim, u64::from(leeway_s))?)
 }
 
-/// Texts such as `name=value`.
+/// Parses `name=value` strings.
 fn pairs<'t>(key: &str, texts: impl Iterator<Item = &'t str>) -> Result<Vec<(String, String)>, Problem> {
     let pair = |(place, text): (usize, &str)| match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.trim().to_owned())),
-        // What stands there may be a secret.
+        // The error omits the text, which may be a secret.
         _ => Err(Problem(format!("{key}[{place}] is not of the form name=value"))),
     };
     texts.enumerate().map(pair).collect()
@@ -229,7 +228,7 @@ mod tests {
     fn an_authenticator_that_lacks_something_says_what_to_set() {
         for (named, says) in [
             (Authenticator::Jwt, "[auth.jwt]: set secret"),
-            (Authenticator::Jwks, "[auth.jwks]: set one of url"),
+            (Authenticator::Jwks, "[auth.jwks]: set exactly one of url"),
             (Authenticator::Http, "[auth.http]: set url"),
         ] {
             let problem = problem(|auth| auth.authenticators.push(named));

@@ -1,4 +1,4 @@
-//! What the management API reads and changes of users, policies, block rules and tokens, over the cluster group.
+//! Lets the management API read and change users, policies, block rules and tokens in the cluster group.
 
 use async_trait::async_trait;
 use rand::Rng as _;
@@ -10,27 +10,26 @@ use rollcall_types::ClusterTime;
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
-/// Longest wait for the cluster group to decide.
+/// Timeout for the cluster group to commit a change.
 const CHANGE_WITHIN: Duration = Duration::from_secs(3);
-/// Longest wait until this node knows of a change that was made; it is made either way.
+/// How long to wait for the local replica to apply a committed change. The change succeeds even if this expires.
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 
-/// [`AccessControl`] over the replica of the cluster group.
+/// Implements [`AccessControl`] on the local replica of the cluster group.
 pub(crate) struct ReplicatedAccess {
     node: String,
-    /// Passwords get keys for SCRAM-SHA-256.
+    /// Whether SCRAM-SHA-256 keys are derived from new passwords.
     with_scram: bool,
     replication: Arc<Replication>,
 }
 
 impl ReplicatedAccess {
-    /// Of the node of this name.
     pub(crate) fn new(replication: Arc<Replication>, node: String, with_scram: bool) -> Self {
         ReplicatedAccess { node, with_scram, replication }
     }
 }
 
-/// Has a change made in somebody's name, and waits until this node knows of it.
+/// Commits an audited management change and waits until the local replica has applied it.
 pub(crate) async fn manage(
     replication: &Arc<Replication>,
     node: &str,
@@ -52,8 +51,8 @@ pub(crate) async fn manage(
     Ok(outcome)
 }
 
-/// Sees to it that the list of policies has an end before anything is deleted from it: lists of clusters that were founded
-/// before there was one would open everything with the last policy gone.
+/// Appends the end-of-list marker to the policies if it is missing. Call it before deleting a policy: older clusters
+/// have no marker, and deleting their last policy would allow everything.
 async fn end_policies(replication: &Arc<Replication>) -> Result<(), ChangeUnavailable> {
     let has_end = {
         let applied = replication.groups().cluster().replica().read();
@@ -66,7 +65,7 @@ async fn end_policies(replication: &Arc<Replication>) -> Result<(), ChangeUnavai
     Ok(())
 }
 
-/// What is stored of a password. Takes tens of milliseconds: not for an async thread.
+/// Hashes a password for storage. This takes tens of milliseconds, so do not call it on an async thread.
 pub(crate) fn hashed(password: &str, with_scram: bool) -> Result<HashedPassword, HashError> {
     let hash = hash_password(password.as_bytes())?;
     Ok(HashedPassword { hash, scram_keys: with_scram.then(|| derive_scram_keys(password)) })

@@ -1,4 +1,4 @@
-//! Registered certificates of devices, and the authorities that sign them, over the cluster group.
+//! Looks up and registers device certificates and their certificate authorities in the cluster group.
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -11,16 +11,16 @@ use rollcall_raft::Replication;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::timeout};
 
-/// Longest wait until a certificate is registered.
+/// Timeout for the cluster group to commit a certificate registration.
 const REGISTER_WITHIN: Duration = Duration::from_secs(3);
-/// Longest wait until this node knows of it.
+/// How long to wait for the local replica to apply a committed registration.
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
-/// Most certificates that are being registered at a time; more are asked to retry.
+/// Maximum concurrent certificate registrations. Further clients must retry.
 const REGISTERING_MAX: usize = 256;
-/// Most events on their way to the broker; more are dropped.
+/// Maximum certificate events queued for the broker. Further events are dropped.
 const EVENTS_WAITING_MAX: usize = 8192;
 
-/// [`DeviceRegistry`] over the replica of the cluster group.
+/// Implements [`DeviceRegistry`] on the local replica of the cluster group.
 pub(crate) struct ReplicatedDevices {
     node: String,
     replication: Arc<Replication>,
@@ -29,7 +29,7 @@ pub(crate) struct ReplicatedDevices {
     shut_out: Mutex<ShutOut>,
 }
 
-/// Authority and serial number of the certificates that are revoked or inactive, as they were at this revision of rights.
+/// Caches the CA and serial number of each revoked or inactive certificate for one access revision.
 #[derive(Default)]
 struct ShutOut {
     revision: u64,
@@ -49,7 +49,7 @@ impl ShutOut {
 }
 
 impl ReplicatedDevices {
-    /// Of the node of this name; and what [`publish_events`] takes.
+    /// Returns the registry and the event receiver to pass to [`publish_events`].
     pub(crate) fn new(replication: Arc<Replication>, node: String) -> (Arc<Self>, mpsc::Receiver<DeviceEvent>) {
         let (events, queue) = mpsc::channel(EVENTS_WAITING_MAX);
         let devices =
@@ -57,8 +57,10 @@ impl ReplicatedDevices {
         (Arc::new(devices), queue)
     }
 
-    /// Whether it is one that is shut out, in other bytes: whoever holds a certificate can write its signature in a second
-    /// way that is as valid (ECDSA), and so give it another fingerprint. An authority gives each serial number once.
+    /// Returns true if a revoked or inactive certificate has the same CA and serial number.
+    ///
+    /// The fingerprint is not enough: the holder of a certificate can rewrite its ECDSA signature in a second valid
+    /// form, which changes the fingerprint. A CA issues each serial number only once.
     fn is_shut_out(&self, replication: &Replication, device: &DeviceCertificate) -> bool {
         let mut shut_out = self.shut_out.lock();
         shut_out.refresh(&replication.groups().cluster().replica().read().state);
@@ -72,7 +74,7 @@ impl ReplicatedDevices {
     }
 }
 
-/// The authorities that count now, as DER.
+/// Returns the DER certificates of the active CAs.
 pub(crate) fn active_authorities(replication: &Replication) -> Vec<Vec<u8>> {
     let applied = replication.groups().cluster().replica().read();
     let all = applied.state.access().authorities().values();
@@ -96,7 +98,7 @@ impl DeviceRegistry for ReplicatedDevices {
     ) -> Result<bool, CannotSay> {
         let replication = &self.replication;
         if self.is_shut_out(replication, &device) {
-            tracing::warn!(node = %self.node, "a certificate that does not count came in other bytes, and is not registered");
+            tracing::warn!(node = %self.node, "certificate not registered: a revoked or inactive certificate has the same CA and serial number");
             return Ok(false);
         }
         let _under_way = UnderWay::enter(&self.registering, *fingerprint)?;
@@ -107,7 +109,7 @@ impl DeviceRegistry for ReplicatedDevices {
             ClusterOutcome::Done => true,
             ClusterOutcome::Unchanged => false,
             refused => {
-                tracing::warn!(node = %self.node, ?refused, "a certificate was not registered at its first connect");
+                tracing::warn!(node = %self.node, ?refused, "cannot register a certificate at its first connect");
                 return Err(CannotSay);
             }
         };
@@ -138,7 +140,7 @@ impl DeviceRegistry for ReplicatedDevices {
     }
 }
 
-/// A [`CertificateEvent`] on its way to the broker, which is built after the authenticators.
+/// An owned [`CertificateEvent`]. It is sent through a channel because the broker is built after the authenticators.
 pub(crate) struct DeviceEvent {
     outcome: CertificateOutcome,
     client_id: String,
@@ -146,7 +148,7 @@ pub(crate) struct DeviceEvent {
     device: DeviceCertificate,
 }
 
-/// Hands the events to the broker, until dropped.
+/// Passes certificate events to the broker until the channel closes.
 pub(crate) async fn publish_events(mut events: mpsc::Receiver<DeviceEvent>, session_events: Arc<SessionEvents>) {
     while let Some(DeviceEvent { outcome, client_id, id, device }) = events.recv().await {
         session_events.publish_certificate_event(&CertificateEvent {
@@ -158,7 +160,7 @@ pub(crate) async fn publish_events(mut events: mpsc::Receiver<DeviceEvent>, sess
     }
 }
 
-/// One certificate that is being registered.
+/// Marks a certificate's registration as in flight until the guard is dropped.
 struct UnderWay<'a>(&'a Mutex<BTreeSet<[u8; FINGERPRINT_BYTES]>>, [u8; FINGERPRINT_BYTES]);
 
 impl<'a> UnderWay<'a> {

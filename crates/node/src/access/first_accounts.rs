@@ -1,5 +1,4 @@
-//! The accounts and policies that a new cluster starts with, out of the configuration of the node that founds it. What does
-//! not belong here: accounts of a cluster that is there (`accounts.rs`).
+//! Builds the initial users and policies of a new cluster from the configuration of the node that bootstraps it.
 
 use crate::{
     access::control::hashed,
@@ -9,17 +8,17 @@ use crate::{
 };
 use rollcall_cluster::{Action, Effect, Policy, RetainCondition, ScramKeys, User};
 
-/// What a new cluster starts with.
+/// The initial users and policies of a new cluster.
 #[derive(Clone, Default)]
 pub(crate) struct FirstAccounts {
     pub(crate) users: Vec<User>,
     pub(crate) policies: Vec<Policy>,
-    /// Keys for SCRAM-SHA-256 by user name, where it is offered.
+    /// SCRAM-SHA-256 keys by user name. Empty if SCRAM is disabled.
     pub(crate) scram_keys: Vec<(String, ScramKeys)>,
 }
 
-/// The accounts and policies a new cluster starts with. Without any user an `admin` is made, whose random password is
-/// printed once.
+/// Builds the initial users and policies. If no user is configured and credentials are required, it creates `admin`
+/// with a random password and prints that password once.
 pub(crate) async fn first_accounts(config: &Config) -> Result<FirstAccounts, StartError> {
     let mut named = Vec::new();
     for user in &config.auth.bootstrap_users {
@@ -33,7 +32,7 @@ pub(crate) async fn first_accounts(config: &Config) -> Result<FirstAccounts, Sta
         let password = Secret::new(random_password());
         #[allow(clippy::print_stdout)]
         {
-            println!("first start without users: made user `admin` with password {}", password.reveal());
+            println!("no users are configured: created user `admin` with password {}", password.reveal());
         }
         named.push(("admin".to_owned(), password.reveal().to_owned(), rollcall_contracts::Role::Admin));
     }
@@ -56,7 +55,7 @@ pub(crate) async fn first_accounts(config: &Config) -> Result<FirstAccounts, Sta
     Ok(FirstAccounts { users, policies: Policy::first_list(policies), scram_keys })
 }
 
-/// Whether a new cluster could start with what is configured.
+/// Validates the configured bootstrap users and policies.
 pub(crate) fn check(config: &Config) -> Result<(), StartError> {
     config.auth.bootstrap_users.iter().try_for_each(|user| password(user).map(drop))?;
     config.auth.bootstrap_policies.iter().try_for_each(|given| policy(given).map(drop))

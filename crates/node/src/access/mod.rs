@@ -1,4 +1,4 @@
-//! Accounts, authenticators and certificates of devices, wired to the cluster group.
+//! Connects users, policies, authenticators and device certificates to the cluster group.
 
 pub(crate) mod accounts;
 pub(crate) mod authenticators;

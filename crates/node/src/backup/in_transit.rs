@@ -1,22 +1,21 @@
-//! Messages that are acknowledged and in no session's inbox yet: on their way to another inbox group, or to another member
-//! of a shared subscription. A backup waits for them, and so need not hold them.
+//! Waits for acknowledged messages that are not yet in an inbox, so that a backup does not have to contain them. Such
+//! messages are moving to another inbox group or to another member of a shared subscription.
 
 use rollcall_contracts::{InboxError, InboxLog, StatusError};
 use rollcall_inbox::{Ask, Query, Reader};
 use rollcall_types::{InboxGroup, LogIndex};
 use std::time::Duration;
 
-/// Longest wait for all of them.
+/// Total timeout for all in-transit messages to reach their inboxes.
 const ARRIVED_WITHIN: Duration = Duration::from_secs(30);
-/// Pause between two looks.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Messages and bytes read at once.
+/// Maximum messages and bytes per read.
 const PAGE: (u32, u32) = (4096, 1 << 20);
 
-/// Waits for those that are in transit now.
+/// Waits until the messages that are in transit now have reached their inboxes.
 pub(super) async fn arrived(log: &dyn InboxLog) -> Result<(), StatusError> {
     let all = async {
-        // Orphans last: a message that is taken from another group may become one.
+        // Orphans come last, because a message ingested from another group may become an orphan.
         for readers in [log.groups().into_iter().map(Reader::Group).collect(), vec![Reader::Orphans]] {
             for group in log.groups() {
                 let (point, _) = log.query(group, Query::Bookmark(group.placed_with())).await?;
@@ -30,7 +29,7 @@ pub(super) async fn arrived(log: &dyn InboxLog) -> Result<(), StatusError> {
     tokio::time::timeout(ARRIVED_WITHIN, all).await.ok().and_then(Result::ok).ok_or(StatusError::NoQuorum)
 }
 
-/// Waits until the reader has taken what waits for it at this point.
+/// Waits until `reader` has consumed the messages that are pending for it at the read point `point`.
 async fn taken(log: &dyn InboxLog, group: InboxGroup, point: LogIndex, reader: &Reader) -> Result<(), InboxError> {
     let read =
         |from, messages| log.read(group, point, vec![Ask { reader: reader.clone(), from, messages, bytes: PAGE.1 }]);

@@ -1,4 +1,4 @@
-//! Backups of the whole cluster.
+//! Creates and restores backups of the whole cluster.
 
 mod in_transit;
 pub(crate) mod restore;

@@ -1,10 +1,14 @@
-//! A backup that this cluster takes over, part by part as the file arrives.
+//! Restores a backup into this cluster, part by part as the file is uploaded.
 //!
-//! The order makes it safe to break off anywhere. First it is seen that there is nothing to lose. Then the cluster group
-//! says that a backup is being restored, by which every node stops serving and none begins. Partitions are asked, behind
-//! the fences of all who served, whether they are empty; only then do they and the cluster group take over parts, each
-//! under its number. The end of the file comes before the completion, which lets nodes serve again. The same file sent
-//! once more goes on where it was.
+//! The order of the steps makes it safe to abort at any point:
+//!
+//! 1. This node checks that the cluster is empty.
+//! 2. The cluster group records the restore. All nodes then stop serving, and none may start.
+//! 3. Each partition fences all earlier incarnations and confirms that it is empty.
+//! 4. The partitions and the cluster group apply the numbered parts.
+//! 5. After the end of the file, the restore is marked complete and the nodes serve again.
+//!
+//! Uploading the same file again resumes an aborted restore.
 
 use bytes::Bytes;
 use rand::Rng as _;
@@ -23,48 +27,47 @@ use rollcall_types::{BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, Par
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// Longest wait until one part is taken over: over an election, and over the loss of a node.
+/// Timeout for committing one part. It is long enough for an election or the loss of a node.
 const PART_WITHIN: Duration = Duration::from_secs(30);
-/// Longest wait until all nodes have stopped serving: their clients are asked to go, and the lease of one that is dead
-/// runs out.
+/// Timeout for all nodes to stop serving. Live nodes must disconnect their clients, and the leases of dead nodes must
+/// expire.
 const STOPPED_WITHIN: Duration = Duration::from_secs(60);
-/// Longest wait until this node serves again; it is done either way.
+/// How long to wait for this node to serve again. The restore succeeds even if this expires.
 const SERVING_WITHIN: Duration = Duration::from_secs(10);
-/// Longest wait until a new cluster has founded its inbox groups.
+/// Timeout for a new cluster to bootstrap its inbox groups.
 const FOUNDED_WITHIN: Duration = Duration::from_secs(15);
-/// Pause before a part of the sessions is proposed again.
+/// Delay before a failed proposal of session data is retried.
 const PART_PAUSE: Duration = Duration::from_millis(100);
 
-/// One restore from this node.
+/// One restore that this node coordinates.
 pub(crate) struct Restoring {
     replication: Arc<Replication>,
     by: Actor,
 }
 
-/// What is known once all have stopped.
+/// The state of a restore after all nodes have stopped serving.
 struct Begun {
     backup: BackupId,
-    /// The cluster that was backed up.
+    /// The id of the cluster that was backed up.
     cluster_id: String,
     fences: Vec<(NodeId, Incarnation)>,
-    /// Number of the next part of the accounts.
+    /// Number of the next part of the users and policies.
     accounts: u32,
-    /// Number of the next part of each partition.
+    /// Number of the next part, per partition.
     partitions: Vec<u32>,
 }
 
 impl Restoring {
-    /// In this name.
+    /// Creates a restore that the audit log attributes to `by`.
     pub(crate) fn new(replication: Arc<Replication>, by: Actor) -> Self {
         Restoring { replication, by }
     }
 
-    /// Takes over the whole file.
     pub(crate) async fn restore(self, file: Box<dyn FilePieces>) -> Result<Restored, RestoreError> {
         let mut parts = Parts { file, reader: BackupReader::default() };
         let Some(Part::Head(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
         let mut begun = self.begin(&head).await?;
-        tracing::info!(backup = %head.id, cluster = head.cluster_name, "a backup is being restored");
+        tracing::info!(backup = %head.id, cluster = head.cluster_name, "restoring a backup");
         let mut restored =
             Restored { backup: head.id.to_string(), cluster: head.cluster_name.clone(), ..Restored::default() };
         while let Some(part) = parts.next().await? {
@@ -95,7 +98,7 @@ impl Restoring {
         match earlier {
             Some((other, _)) if other != backup => return Err(RestoreError::OtherBackup),
             Some((_, true)) => return Err(RestoreError::AlreadyRestored),
-            // Before anybody has to stop serving.
+            // Check first, so that no node stops serving for a restore that would be rejected.
             None => self.is_empty(head.partitions).await?,
             Some((_, false)) => {}
         }
@@ -113,7 +116,7 @@ impl Restoring {
             match self.propose(&begun, partition, ClusterTime(0), RestorePart::first(backup)).await {
                 Ok(next) => begun.partitions.push(next),
                 Err(error @ (RestoreError::NotEmpty | RestoreError::OtherBackup)) => {
-                    // Nothing was taken over by this try; one that goes on with another's gives up nothing.
+                    // This attempt has restored nothing. Abandoning has no effect if it resumed an earlier attempt.
                     self.step(RestoreStep::Abandon { backup, attempt }).await?;
                     return Err(error);
                 }
@@ -123,7 +126,7 @@ impl Restoring {
         Ok(begun)
     }
 
-    /// Whether no client is on record and nothing retained, as far as one page shows.
+    /// Fails if the cluster has a client record or a retained message. It reads only the first page of each.
     async fn is_empty(&self, partitions: u16) -> Result<(), RestoreError> {
         let question = ClientsQuestion { limit: 1, ..ClientsQuestion::default() };
         let page =
@@ -137,7 +140,7 @@ impl Restoring {
         if empty { Ok(()) } else { Err(RestoreError::NotEmpty) }
     }
 
-    /// Waits until no incarnation is left that may serve; all that there were.
+    /// Waits until no incarnation may serve any more, and returns the fences for all past incarnations.
     async fn all_stopped(&self) -> Result<Vec<(NodeId, Incarnation)>, RestoreError> {
         let stopped = self.wait_for(|state| {
             (state.is_restoring() && state.alive_incarnations().next().is_none()).then(|| state.fences().collect())
@@ -181,7 +184,8 @@ impl Restoring {
         Ok(())
     }
 
-    /// The inbox groups are empty, since the partitions are: every session begins with a claim.
+    /// Restores one part of the sessions. The inbox groups need no emptiness check: every session begins with a claim,
+    /// and the partitions were empty.
     async fn sessions(&self, group: InboxGroup, part: Vec<u8>, totals: &mut Restored) -> Result<(), RestoreError> {
         let log = self.replication.inboxes();
         if !log.groups().contains(&group) {
@@ -202,7 +206,7 @@ impl Restoring {
         Err(RestoreError::Unavailable)
     }
 
-    /// Number of the part that comes next.
+    /// Proposes one part to a partition and returns the number of the next part that it expects.
     async fn propose(
         &self,
         begun: &Begun,
@@ -215,7 +219,7 @@ impl Restoring {
         let outcome = self.replication.restore().part(partition, &proposal, PART_WITHIN).await;
         match outcome.map_err(|_| RestoreError::Unavailable)? {
             RestoreOutcome::At { next, done } if next > number && (done || !last) => Ok(next),
-            // Parts are missing before this one: it is another's file under the same number.
+            // Earlier parts are missing, so this is a different file with the same backup id.
             RestoreOutcome::At { .. } | RestoreOutcome::OtherBackup => Err(RestoreError::OtherBackup),
             RestoreOutcome::NotEmpty => Err(RestoreError::NotEmpty),
         }
@@ -223,7 +227,8 @@ impl Restoring {
 
     async fn complete(&self, begun: &Begun) -> Result<(), RestoreError> {
         let backup = begun.backup;
-        // While members of an earlier release serve, nobody is notified.
+        // Record the old cluster's id, so that its nodes are rejected if they return. This has no effect while members
+        // run an earlier release.
         let succeed = LivenessChange::Succeed { cluster_id: begun.cluster_id.clone() };
         let succeed = ClusterChange::Liveness(Box::new(succeed));
         self.replication.cluster().change(&succeed, PART_WITHIN).await.map_err(|_| RestoreError::Unavailable)?;
@@ -235,12 +240,12 @@ impl Restoring {
             (completed && (alive || state.is_draining(me))).then_some(())
         };
         if tokio::time::timeout(SERVING_WITHIN, self.wait_for(serves)).await.is_err() {
-            tracing::info!("the backup is restored; this node does not serve yet");
+            tracing::info!("backup restored; this node is not serving yet");
         }
         Ok(())
     }
 
-    /// Number of the part of the accounts that comes next.
+    /// Commits one restore step in the cluster group and returns the number of the next part of the users and policies.
     async fn step(&self, step: RestoreStep) -> Result<u32, RestoreError> {
         let wanted = match &step {
             RestoreStep::Accounts { number, .. } => *number + 1,
@@ -273,33 +278,33 @@ impl Restoring {
                 return found;
             }
             if watch.changed().await.is_err() {
-                // The group has ended, and the node with it.
+                // The group has shut down, so the node is stopping too.
                 return std::future::pending().await;
             }
         }
     }
 }
 
-/// Away from the tasks, since it takes as long as the state is large.
+/// Runs `work` on a blocking thread, because decoding time grows with the size of the state.
 async fn decoded<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, RestoreError> {
     let done = tokio::task::spawn_blocking(work).await.map_err(|_| RestoreError::Unavailable)?;
     done.map_err(|error| {
-        // Its checksum fits: a later release wrote it.
-        tracing::warn!(error, "a state of the backup cannot be read");
+        // The checksum is valid, so a newer release must have written this state.
+        tracing::warn!(error, "cannot decode a group's state in the backup");
         RestoreError::Newer
     })
 }
 
-/// The parts of a file that arrives.
+/// Splits an uploaded backup file into its parts.
 struct Parts {
     file: Box<dyn FilePieces>,
     reader: BackupReader,
 }
 
 impl Parts {
-    /// `None` behind the end.
+    /// Returns the next part, or `None` after the end of the file.
     async fn next(&mut self) -> Result<Option<Part>, RestoreError> {
         loop {
             if let Some(part) = self.reader.part().map_err(refused)? {

@@ -1,5 +1,5 @@
-//! Backups of the whole cluster from this node: group after group, each read at a point that covers everything
-//! acknowledged before, made as they are asked for. What is done with one is in `restore.rs`.
+//! Creates a backup of the whole cluster as a stream. The groups are read one after another as the client downloads,
+//! each at a read point that covers everything acknowledged before. See `restore.rs` for the reverse.
 
 use crate::backup::{in_transit, restore::Restoring};
 use async_trait::async_trait;
@@ -15,23 +15,21 @@ use tokio::{
     time::Instant,
 };
 
-/// Largest piece of a state on its way out.
+/// Maximum size of one streamed chunk of a group's state.
 const PIECE_BYTES_MAX: usize = 256 * 1024;
-/// Longest time for which a group is asked again that does not answer: over an election, and over the loss of a node.
+/// How long to retry reading a group. It is long enough for an election or the loss of a node.
 const GROUP_WITHIN: Duration = Duration::from_secs(30);
-/// Pause between two tries.
 const GROUP_PAUSE: Duration = Duration::from_millis(100);
 
-/// [`Backups`] over the groups.
+/// Implements [`Backups`] on the Raft groups.
 pub(crate) struct ReplicatedBackups {
     node: String,
     replication: Arc<Replication>,
-    /// One at a time: a state is held whole.
+    /// Allows one backup or restore at a time, because each holds a group's whole state in memory.
     room: Arc<Semaphore>,
 }
 
 impl ReplicatedBackups {
-    /// Of the node of this name.
     pub(crate) fn new(replication: Arc<Replication>, node: String) -> Self {
         ReplicatedBackups { node, replication, room: Arc::new(Semaphore::new(1)) }
     }
@@ -42,7 +40,7 @@ impl Backups for ReplicatedBackups {
     async fn take(&self) -> Result<Box<dyn FilePieces>, BackupError> {
         let replication = &self.replication;
         let room = Arc::clone(&self.room).try_acquire_owned().map_err(|_| BackupError::Busy)?;
-        // Read before the answer begins, so that a node without a quorum can say so.
+        // Read before the response starts, so that a node without a quorum can still return an error.
         let accounts = replication.states().state_of(GroupId::CLUSTER).await.map_err(|_| BackupError::Unavailable)?;
         let inboxes: VecDeque<_> = replication.groups().inbox_groups().collect();
         let head = {
@@ -61,7 +59,7 @@ impl Backups for ReplicatedBackups {
                 has_sessions: !inboxes.is_empty(),
             }
         };
-        tracing::info!(backup = %head.id, "a backup is taken");
+        tracing::info!(backup = %head.id, "creating a backup");
         let (writer, begin) = BackupWriter::begin(&head);
         let mut taking = Taking {
             replication: Arc::clone(replication),
@@ -82,22 +80,22 @@ impl Backups for ReplicatedBackups {
         let by = rollcall_cluster::Actor { name: by.to_owned(), source: source.to_owned(), node: self.node.clone() };
         let restored = Restoring::new(Arc::clone(replication), by).restore(file).await;
         match &restored {
-            Ok(restored) => tracing::info!(?restored, "a backup was restored"),
-            Err(error) => tracing::warn!(%error, "a backup was not restored"),
+            Ok(restored) => tracing::info!(?restored, "backup restored"),
+            Err(error) => tracing::warn!(%error, "restore failed"),
         }
         restored
     }
 }
 
-/// A backup on its way out.
+/// A backup that is being streamed to the client.
 struct Taking {
     replication: Arc<Replication>,
     ready: VecDeque<Bytes>,
     left: VecDeque<GroupId>,
     inboxes: VecDeque<InboxGroup>,
-    /// Of the inbox group that was begun last.
+    /// The session reader of the current inbox group.
     sessions: Option<SessionReads>,
-    /// `None` once the end was made.
+    /// `None` after the end of the file has been written or a read has failed.
     writer: Option<BackupWriter>,
     _room: OwnedSemaphorePermit,
 }
@@ -113,7 +111,7 @@ impl Taking {
         self.ready.push_back(Bytes::from(behind));
     }
 
-    /// Reads the next state, or the next sessions, or makes the end.
+    /// Queues the next group state, the next batch of sessions, or the end of the file.
     async fn go_on(&mut self) -> Result<(), StatusError> {
         let replication = Arc::clone(&self.replication);
         if let Some(group) = self.left.pop_front() {
@@ -155,7 +153,7 @@ impl FilePieces for Taking {
     async fn next(&mut self) -> Option<Result<Bytes, PiecesCut>> {
         while self.ready.is_empty() && self.writer.is_some() {
             if let Err(error) = self.go_on().await {
-                tracing::warn!(%error, "a backup breaks off");
+                tracing::warn!(%error, "backup aborted");
                 self.writer = None;
                 return Some(Err(PiecesCut));
             }

@@ -1,9 +1,9 @@
-//! Environment variables: `ROLLCALL_<SECTION>__<KEY>`, two underscores between levels, a number for a place in a list
-//! of tables (`ROLLCALL_AUTH__BOOTSTRAP_USERS__0__PASSWORD`). They win over the file.
+//! Applies environment variables, which override the file. Their form is `ROLLCALL_<SECTION>__<KEY>`, with two
+//! underscores between levels and a number as the index in a list of tables
+//! (`ROLLCALL_AUTH__BOOTSTRAP_USERS__0__PASSWORD`).
 //!
-//! Texts are taken as they are; a list is either written as in TOML or separated by commas; a list of tables is
-//! written as in TOML. Only the names are looked at here, never the process's environment itself: it comes in as an
-//! argument.
+//! Strings are used verbatim. A list is either TOML or comma-separated, and a list of tables must be TOML. The caller
+//! passes the variables in; this module never reads the process environment.
 
 use super::{
     Origin, Secret,
@@ -17,17 +17,18 @@ use toml::{Table, Value};
 const PREFIX: &str = "ROLLCALL_";
 const ADMIN_PASSWORD: &str = "ROLLCALL_ADMIN_PASSWORD";
 const ADMIN_PASSWORD_FILE: &str = "ROLLCALL_ADMIN_PASSWORD_FILE";
-/// No key of the file: the chart sets it, also for images of earlier releases, which refuse keys that they do not know.
+/// This setting has no configuration key, because the Helm chart also sets it for older images, which reject unknown
+/// keys.
 const ADMIN_FIREWALLED: &str = "ROLLCALL_ADMIN_FIREWALLED";
-/// The same of the data volume's size, as Kubernetes writes it. A claim's size cannot change in an upgrade, so
-/// `limits.inbox_bytes` follows it.
+/// The size of the data volume as a Kubernetes quantity; it has no configuration key either. An upgrade cannot resize
+/// the volume, so the default of `limits.inbox_bytes` is lowered to fit it.
 const VOLUME_SIZE: &str = "ROLLCALL_VOLUME_SIZE";
-/// The journal may take three times the limit, and snapshots and the other groups need room, too.
+/// The journal may grow to three times `limits.inbox_bytes`, and snapshots and the other groups also need space.
 const VOLUME_PER_INBOX_BYTE: u64 = 4;
-/// Most entries that variables may make in one list of tables.
+/// Maximum entries that variables may create in one list of tables.
 const LIST_ENTRIES_MAX: usize = 1_000;
 
-/// What the environment says beside keys of the file.
+/// Settings that exist only as environment variables.
 #[derive(Default)]
 pub(super) struct Special {
     pub(super) admin_password: Option<Secret>,
@@ -35,12 +36,12 @@ pub(super) struct Special {
     pub(super) admin_firewalled: bool,
 }
 
-/// Lays the variables over what the file set, in the order of their names.
+/// Applies the variables on top of the values from the file, sorted by name.
 pub(super) fn apply(merged: &mut Merged, environment: impl IntoIterator<Item = (String, String)>) -> Special {
     let mut special = Special::default();
     let mut variables: Vec<(String, String)> =
         environment.into_iter().filter(|(name, _)| name.starts_with(PREFIX)).collect();
-    // A whole list comes before its entries, since the longer name sorts behind; entry 10 must come behind entry 2.
+    // A whole list sorts before its entries because its name is shorter. Indexes sort numerically, so 10 follows 2.
     variables.sort_by(|a, b| order(&a.0).cmp(&order(&b.0)));
     for (name, value) in variables {
         match name.as_str() {
@@ -64,7 +65,8 @@ pub(super) fn apply(merged: &mut Merged, environment: impl IntoIterator<Item = (
     special
 }
 
-/// Lowers the default of `limits.inbox_bytes` to what the volume holds. The key's own variable sorts before this one.
+/// Lowers the default of `limits.inbox_bytes` to fit the volume. The key's own variable sorts earlier, so it is already
+/// applied.
 fn fit_inboxes(merged: &mut Merged, volume_bytes: u64) {
     const KEY: &str = "limits.inbox_bytes";
     let fits = (volume_bytes / VOLUME_PER_INBOX_BYTE).max(1);
@@ -76,7 +78,7 @@ fn fit_inboxes(merged: &mut Merged, volume_bytes: u64) {
     }
 }
 
-/// Of `8Gi`, `1.5T` and the like.
+/// Parses a Kubernetes quantity such as `8Gi` or `1.5T` into bytes.
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // positive, and the cast saturates
 fn bytes_of(size: &str) -> Option<u64> {
     let (size, base) = size.strip_suffix('i').map_or((size, 1000_f64), |size| (size, 1024_f64));
@@ -90,7 +92,7 @@ fn order(name: &str) -> Vec<(usize, &str)> {
     name.split("__").map(|part| (part.parse::<usize>().unwrap_or(0), part)).collect()
 }
 
-/// One step of a path.
+/// One segment of a key path.
 #[derive(Clone, Debug)]
 enum Step {
     Name(String),
@@ -100,9 +102,9 @@ enum Step {
 fn set(merged: &mut Merged, variable: &str, text: &str) -> Result<(), String> {
     let Some(rest) = variable.strip_prefix(PREFIX) else { return Ok(()) };
     if !rest.contains("__") {
-        // Container platforms inject ROLLCALL_SERVICE_HOST and the like; only a misspelt key is ours to judge.
+        // Container platforms inject variables such as ROLLCALL_SERVICE_HOST, so only a misspelled key is an error.
         return match KEYS.iter().map(|key| variable_name(key.path)).find(|known| known.replace("__", "_") == variable) {
-            Some(known) => Err(format!("the variable {variable} is not read; did you mean {known}?")),
+            Some(known) => Err(format!("unknown environment variable {variable}; did you mean {known}?")),
             None => Ok(()),
         };
     }
@@ -131,7 +133,7 @@ fn set(merged: &mut Merged, variable: &str, text: &str) -> Result<(), String> {
         let hint = keys::nearest_path(&pattern)
             .map(|known| format!("; did you mean {}?", variable_name(known)))
             .unwrap_or_default();
-        return Err(format!("the variable {variable} names no key{hint}"));
+        return Err(format!("unknown key in environment variable {variable}{hint}"));
     };
     let value = read_value(key, variable, text)?;
     if let Value::Array(entries) = &value
@@ -147,7 +149,7 @@ fn set(merged: &mut Merged, variable: &str, text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The name of the variable that sets a key; `N` stands for a place in a list.
+/// Returns the name of the variable that sets a key. `N` stands for a list index.
 pub(super) fn variable_name(path: &str) -> String {
     format!("{PREFIX}{}", path.replace("[]", ".N").replace('.', "__").to_uppercase())
 }
@@ -158,7 +160,7 @@ fn read_value(key: &Key, variable: &str, text: &str) -> Result<Value, String> {
             .parse::<Table>()
             .ok()
             .and_then(|mut table| table.remove("value"))
-            .ok_or_else(|| format!("{variable} is not a list as TOML writes it"))
+            .ok_or_else(|| format!("{variable} must be a TOML array"))
     };
     match key.kind {
         Kind::Text | Kind::Secret | Kind::Path | Kind::Choice(_) | Kind::Address | Kind::Listener => {
@@ -194,7 +196,7 @@ fn read_value(key: &Key, variable: &str, text: &str) -> Result<Value, String> {
     }
 }
 
-/// The keys of tables that a variable holds whole.
+/// Validates the keys of a list of tables that a single variable sets.
 fn check_entries(key: &Key, variable: &str, entries: &[Value]) -> Result<(), String> {
     for (index, entry) in entries.iter().enumerate() {
         let place = format!("{variable}[{index}]");
@@ -207,7 +209,7 @@ fn check_entries(key: &Key, variable: &str, entries: &[Value]) -> Result<(), Str
                     let hint = keys::nearest_path(&pattern)
                         .map(|known| format!("; did you mean {known}?"))
                         .unwrap_or_default();
-                    return Err(format!("there is no key {place}.{name}{hint}"));
+                    return Err(format!("unknown key {place}.{name}{hint}"));
                 }
             }
         }
@@ -216,7 +218,7 @@ fn check_entries(key: &Key, variable: &str, entries: &[Value]) -> Result<(), Str
 }
 
 fn insert(table: &mut Table, variable: &str, steps: &[Step], value: Value) -> Result<(), String> {
-    let mismatch = || format!("{variable} does not fit what the file sets there");
+    let mismatch = || format!("{variable} conflicts with the type of the value that the file sets at that path");
     match steps {
         [Step::Name(name)] => {
             table.insert(name.clone(), value);
@@ -226,7 +228,7 @@ fn insert(table: &mut Table, variable: &str, steps: &[Step], value: Value) -> Re
             let list = table.entry(name.clone()).or_insert_with(|| Value::Array(Vec::new()));
             let list = list.as_array_mut().ok_or_else(mismatch)?;
             if *index > list.len() || *index >= LIST_ENTRIES_MAX {
-                return Err(format!("{variable} leaves a gap: the next entry of that list is {}", list.len()));
+                return Err(format!("{variable} skips a list index: the next index is {}", list.len()));
             }
             if *index == list.len() {
                 list.push(Value::Table(Table::new()));

@@ -1,48 +1,39 @@
-//! Why a configuration is not accepted, in sentences that say what to set.
+//! Errors from loading and validating a configuration.
 
 use std::path::PathBuf;
 
-/// Why a configuration was not loaded. Nothing has happened; change what the sentence names and try again.
+/// The reason why a configuration could not be loaded. The message names the setting to change.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The configuration file cannot be read.
     #[error("cannot read the configuration file {}: {reason}", path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        /// What the system says.
-        reason: String,
-    },
-    /// The configuration file is not TOML. The line itself is not shown, since it may hold a secret.
+    Unreadable { path: PathBuf, reason: String },
+    /// The configuration file is not valid TOML. The message omits the line's text, which may contain a secret.
     #[error("{}, line {line}: {reason}", path.display())]
     Syntax {
-        /// The file.
         path: PathBuf,
-        /// 1-based.
+        /// The line number, starting at 1.
         line: usize,
-        /// What the parser says.
         reason: String,
     },
-    /// A file that should hold a secret does not.
-    #[error("cannot read the file that {key} names, {}: {reason}", path.display())]
+    /// A secret file is unreadable, empty, too long or not text.
+    #[error("cannot read {key} ({}): {reason}", path.display())]
     SecretFile {
-        /// The key or variable that names it.
+        /// The key or environment variable that names the file.
         key: String,
-        /// The file.
         path: PathBuf,
-        /// Why.
         reason: String,
     },
-    /// Keys are unknown, values are of the wrong kind, or settings contradict each other.
+    /// Keys are unknown, values have the wrong type, or settings conflict.
     #[error("{}", problems.join("\n"))]
     Refused {
-        /// One sentence for each.
+        /// One message per error.
         problems: Vec<String>,
     },
 }
 
 impl ConfigError {
-    /// Each thing that is wrong, a sentence each; never empty.
+    /// Returns one message per error. The list is never empty.
     #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         match self {

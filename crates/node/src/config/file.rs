@@ -1,4 +1,4 @@
-//! The configuration file: read whole, parsed, and every key in it known and of its kind.
+//! Reads and parses the configuration file, and checks that each key is known and its value has the right type.
 
 use super::{
     ConfigError, FILE_BYTES_MAX, Origin,
@@ -7,25 +7,23 @@ use super::{
 use std::{collections::BTreeMap, fs, io::Read, path::Path};
 use toml::{Table, Value};
 
-/// What was set so far, by the file and then by the environment.
+/// The values set so far, first by the file and then by the environment.
 #[derive(Default)]
 pub(super) struct Merged {
-    /// The values.
     pub(super) table: Table,
-    /// Where each came from.
+    /// The origin of each value, by key path.
     pub(super) origins: BTreeMap<String, Origin>,
-    /// What is wrong with them, a sentence each.
+    /// One message per error found so far.
     pub(super) problems: Vec<String>,
 }
 
-/// Reads a configuration file.
 pub(super) fn read(path: &Path) -> Result<Merged, ConfigError> {
     let unreadable = |reason: String| ConfigError::Unreadable { path: path.to_owned(), reason };
     let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(|error| unreadable(error.to_string()))?;
     let read = file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| unreadable(error.to_string()))?;
     if read as u64 > FILE_BYTES_MAX {
-        return Err(unreadable(format!("it is longer than {FILE_BYTES_MAX} bytes")));
+        return Err(unreadable(format!("the file is larger than {FILE_BYTES_MAX} bytes")));
     }
     let text = rollcall_text_files::text(&bytes).map_err(|error| unreadable(error.to_string()))?;
     let table = text.parse::<Table>().map_err(|error| {
@@ -45,7 +43,8 @@ struct Walk {
 }
 
 impl Walk {
-    /// `pattern` is the path with `[]` for places in lists, `place` the same with numbers.
+    /// Checks each key of a table. `pattern` is the table's path with `[]` for list indexes, and `place` is the path
+    /// with the actual indexes.
     fn table(&mut self, pattern: &str, place: &str, table: &Table) {
         for (name, value) in table {
             let join = |prefix: &str| if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
@@ -73,7 +72,7 @@ impl Walk {
             (None, _) => {
                 let hint =
                     keys::nearest_path(pattern).map(|known| format!("; did you mean {known}?")).unwrap_or_default();
-                self.refuse(&format!("there is no key {place}{hint}"));
+                self.refuse(&format!("unknown key {place}{hint}"));
             }
         }
     }

@@ -1,7 +1,7 @@
-//! Every key there is: its path, what kind of value it takes, and what it means in a sentence. The example file and
-//! the reference page are generated from this table and the defaults of the structs.
+//! Lists every configuration key with its path, value type and description. The example file and the reference page are
+//! generated from this table and the defaults of the structs.
 //!
-//! `[]` in a path stands for any place in a list of tables. Not here: relations between keys (`validate.rs`).
+//! `[]` in a path stands for any index in a list of tables. `validate.rs` checks the relations between keys.
 
 use super::{
     nearest::{nearest, suggestion},
@@ -10,49 +10,45 @@ use super::{
 use std::net::SocketAddr;
 use toml::Value;
 
-/// What kind of value a key takes.
+/// The type of a configuration value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Any text.
     Text,
-    /// Text that is never shown.
+    /// A string that is never displayed.
     Secret,
-    /// A path; a relative one starts at the working directory.
+    /// A file path. A relative path is resolved against the working directory.
     Path,
-    /// One of these words.
+    /// One of the given strings.
     Choice(&'static [&'static str]),
-    /// A list of these words.
+    /// A list whose items are among the given strings.
     ChoiceList(&'static [&'static str]),
-    /// A whole number from 0 to this.
+    /// An integer from 0 to the given maximum.
     Integer(u64),
-    /// A list of whole numbers from 0 to this.
+    /// A list of integers from 0 to the given maximum.
     IntegerList(u64),
-    /// `true` or `false`.
     Boolean,
     /// A socket address.
     Address,
     /// A socket address, or `off`.
     Listener,
-    /// A list of texts.
     TextList,
-    /// A list of tables, whose keys follow.
+    /// A list of tables. Their keys follow this key in [`KEYS`].
     Tables,
 }
 
-/// One key.
+/// The definition of one configuration key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key {
-    /// Section, then key, joined by dots.
+    /// The section and key name, joined by dots.
     pub path: &'static str,
-    /// What it takes.
     pub kind: Kind,
-    /// What it means.
+    /// The text shown in the example file and the reference page.
     pub meaning: &'static str,
 }
 
 const U16: Kind = Kind::Integer(u16::MAX as u64);
 const U32: Kind = Kind::Integer(u32::MAX as u64);
-/// TOML numbers are signed and 64 bits wide.
+/// TOML integers are signed 64-bit values.
 const U63: Kind = Kind::Integer(i64::MAX as u64);
 const ROLE: Kind = Kind::Choice(&["admin", "operator", "viewer", "client"]);
 const STRATEGY: Kind = Kind::Choice(&["round_robin", "random", "hash_of_client"]);
@@ -64,7 +60,7 @@ const fn key(path: &'static str, kind: Kind, meaning: &'static str) -> Key {
     Key { path, kind, meaning }
 }
 
-/// Every key, in the order of the example file.
+/// All configuration keys, in the order of the example file.
 #[rustfmt::skip]
 pub const KEYS: &[Key] = &[
     key("node.name", Kind::Text, "Stable and unique in the cluster, e.g. the pod name: 1 to 64 of A-Z a-z 0-9 . _ - and starting with a letter or digit."),
@@ -209,18 +205,17 @@ pub const KEYS: &[Key] = &[
     key("telemetry.sys_interval_s", U32, "Interval at which `$SYS/broker/` values are sent to subscribers. 0 sends them only on subscribe."),
 ];
 
-/// The key with this path.
 pub(super) fn find(path: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.path == path)
 }
 
-/// Whether keys begin with this path and a dot.
+/// Returns true if `path` names a table, meaning that some key starts with `path` and a dot.
 pub(super) fn is_table(path: &str) -> bool {
     KEYS.iter().any(|key| key.path.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
 }
 
-/// The known path nearest to one that is not known: the same name in another section, or a similar name in the same
-/// section, or whatever is least far.
+/// Suggests a known path for an unknown one. It prefers the same name in another section, then a similar name in the
+/// same section, then the most similar path overall.
 pub(super) fn nearest_path(unknown: &str) -> Option<&'static str> {
     let paths = || KEYS.iter().map(|key| key.path);
     let (section, name) = unknown.rsplit_once('.').unwrap_or(("", unknown));
@@ -235,7 +230,7 @@ pub(super) fn nearest_path(unknown: &str) -> Option<&'static str> {
     nearest(unknown, paths())
 }
 
-/// Whether a value is of the key's kind; the sentence names the place as the user wrote it.
+/// Checks that a value has the key's type. The error message names `place`, the key or variable as the user wrote it.
 pub(super) fn check(key: &Key, place: &str, value: &Value) -> Result<(), String> {
     match (key.kind, value) {
         (Kind::Text | Kind::Secret | Kind::Path, Value::String(_)) | (Kind::Boolean, Value::Boolean(_)) => Ok(()),
@@ -275,16 +270,16 @@ fn in_range(place: &str, number: i64, max: u64) -> Result<(), String> {
 
 fn wrong_kind(key: &Key, place: &str) -> String {
     let expected = match key.kind {
-        Kind::Text | Kind::Secret => "a text in quotes",
-        Kind::Path => "a path in quotes",
-        Kind::Choice(_) => "a word in quotes",
-        Kind::ChoiceList(_) => "a list of words in quotes",
+        Kind::Text | Kind::Secret => "a quoted string",
+        Kind::Path => "a quoted path",
+        Kind::Choice(_) => "a quoted string",
+        Kind::ChoiceList(_) => "a list of quoted strings",
         Kind::Integer(_) => "a whole number",
         Kind::IntegerList(_) => "a list of whole numbers",
         Kind::Boolean => "true or false",
         Kind::Address => "an IP address with a port, such as \"127.0.0.1:7400\" or \"[::1]:7400\"",
         Kind::Listener => "an IP address with a port, such as \"127.0.0.1:1883\" or \"[::1]:1883\", or \"off\"",
-        Kind::TextList => "a list of texts in quotes",
+        Kind::TextList => "a list of quoted strings",
         Kind::Tables => "a list of tables",
     };
     format!("{place} must be {expected}")

@@ -1,12 +1,10 @@
-//! The configuration of a node: what can be set, what holds when nothing is, and which settings contradict each other.
+//! Defines, loads and validates the configuration of a node.
 //!
-//! One reader for the whole process: the TOML file first, then environment variables named
-//! `ROLLCALL_<SECTION>__<KEY>`, which win. Everything here is plain data and sentences; nothing is opened, bound or
-//! resolved except the configuration file itself and the secret files it names. A key exists in three places that a
-//! test holds together: the struct field with its default, the table in `keys.rs` with its kind and meaning, and the
-//! generated `rollcall.example.toml` and `docs/reference/configuration.md`.
+//! The TOML file is read first. Environment variables named `ROLLCALL_<SECTION>__<KEY>` then override it. Loading reads
+//! only the configuration file and the secret files that it names; it binds no sockets and resolves no host names.
 //!
-//! Not here: how a value is used, command-line options, log set-up.
+//! Each key appears in three places, which a test keeps consistent: the struct field with its default, the table in
+//! `keys.rs`, and the generated `rollcall.example.toml` and `docs/reference/configuration.md`.
 
 mod environment;
 mod error;
@@ -47,42 +45,36 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Longest configuration file that is read, in bytes.
+/// Maximum size of the configuration file.
 pub const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Everything that can be set about one node. `Default` is a single-node cluster on loopback.
+/// The complete configuration of one node. The default is a single-node cluster on loopback.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Who this node is.
     pub node: NodeConfig,
-    /// The cluster it belongs to.
     pub cluster: ClusterConfig,
-    /// Where it listens.
     pub listeners: ListenersConfig,
-    /// What it bounds. What each limit means and how the preset fills them in is the business of `rollcall-quota`.
+    /// `rollcall-quota` defines the limits and how a preset fills them in.
     pub limits: Limits,
-    /// What is delivered to whom.
     pub broker: BrokerConfig,
-    /// Who may do what.
     pub auth: AuthConfig,
-    /// What it tells about itself.
     pub telemetry: TelemetryConfig,
 }
 
-/// `[node]`: who this node is.
+/// `[node]`: the identity and data directory of this node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeConfig {
-    /// Stable and unique in the cluster, e.g. the pod name.
+    /// A stable name that is unique in the cluster, e.g. the pod name.
     pub name: String,
-    /// Where this node keeps its logs and snapshots; relative to the working directory.
+    /// The directory for logs and snapshots. A relative path is resolved against the working directory.
     pub data_dir: PathBuf,
-    /// The host name or address under which other nodes and clients reach this node; resolved again at every dial.
+    /// The host name or address at which other nodes and clients reach this node. It is resolved again for each
+    /// connection attempt.
     pub advertise_host: String,
-    /// The failure domain this node stands in; empty for one of its own.
+    /// This node's failure domain. If empty, the node is its own failure domain.
     pub zone: String,
-    /// A set of behaviours chosen as a whole.
     pub profile: Profile,
 }
 
@@ -98,25 +90,23 @@ impl Default for NodeConfig {
     }
 }
 
-/// A set of behaviours chosen as a whole.
+/// A preset that switches several behaviours together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Profile {
-    /// What a user wants.
+    /// Normal operation.
     #[default]
     Default,
-    /// What outside conformance suites expect: any credentials or none are accepted and policies do not apply.
+    /// For third-party conformance suites: the node accepts any credentials or none, and ignores policies.
     Conformance,
 }
 
-/// Where a value came from.
+/// The source of a configuration value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody set it.
     Default,
-    /// The configuration file.
     File(PathBuf),
-    /// The environment variable of this name.
+    /// The environment variable with this name.
     Environment(String),
 }
 
@@ -130,27 +120,27 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A configuration that was read and found valid.
+/// A loaded and validated configuration.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The values; every password is present, whether it was written down or read from its file.
+    /// The effective values, including the passwords that were read from files.
     pub config: Config,
-    /// Where each value that was set came from, by its path (`cluster.lease_ms`, `auth.bootstrap_users[0].role`).
-    /// Paths that are absent have their default.
+    /// The origin of each value that was set, by path (`cluster.lease_ms`, `auth.bootstrap_users[0].role`). Absent
+    /// paths have their default.
     pub origins: BTreeMap<String, Origin>,
-    /// Settings that are allowed but probably not meant, one sentence each.
+    /// One message per setting that is valid but probably unintended.
     pub warnings: Vec<String>,
 }
 
 impl Config {
-    /// Reads the file, if there is one, then the environment, then the secret files they name, and validates the
-    /// result. Variables that do not start with `ROLLCALL_` are ignored, and so are those without a double
-    /// underscore, since container platforms inject such names for services; a known key misspelt with a single
-    /// underscore is refused all the same.
+    /// Reads the optional file, then the environment, then the secret files that they name, and validates the result.
+    ///
+    /// Variables without the `ROLLCALL_` prefix are ignored. So are those without a double underscore, because
+    /// container platforms inject such names for services. A known key misspelled with a single underscore is an error.
     ///
     /// # Errors
-    /// When a file cannot be read or is not TOML, and when values are unknown, of the wrong kind, or contradict each
-    /// other: then with all the sentences at once.
+    /// Fails if a file is unreadable or not TOML. Unknown keys, wrong types and conflicting settings are collected into
+    /// one error.
     pub fn load(
         path: Option<&Path>,
         environment: impl IntoIterator<Item = (String, String)>,

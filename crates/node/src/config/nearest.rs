@@ -1,10 +1,10 @@
-//! The nearest known name to one that is not known.
+//! Suggests the most similar known name for a misspelled one.
 
-/// Shortest text that counts as a word of a name.
+/// Minimum length for a string to count as a whole word of a name.
 const WORD_BYTES_MIN: usize = 3;
 
-/// The candidate with the smallest edit distance to `given`, unless even that one is far from it. The first of
-/// several equals.
+/// Returns the candidate with the smallest edit distance to `given`, or `None` if all are too different. The first
+/// candidate wins a tie.
 pub(super) fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let mut best: Option<(usize, &str)> = None;
     for candidate in candidates {
@@ -17,19 +17,20 @@ pub(super) fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a 
     (distance <= candidate.chars().count().max(given.chars().count()).div_ceil(2)).then_some(candidate)
 }
 
-/// `; did you mean …?`, or nothing.
+/// Returns `; did you mean …?`, or an empty string if no candidate is similar.
 pub(super) fn suggestion<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> String {
     nearest(given, candidates).map(|name| format!("; did you mean {name}?")).unwrap_or_default()
 }
 
-/// Whether whole words are missing at an end (`lease` for `lease_ms`): nearer than any misspelling of another name.
+/// Returns true if `given` is `candidate` without its first or last words (`lease` for `lease_ms`). Such a match ranks
+/// above misspellings of other names.
 fn is_cut_short(given: &str, candidate: &str) -> bool {
     let more = |rest: &str| rest.starts_with('_') || rest.ends_with('_');
     given.len() >= WORD_BYTES_MIN
         && (candidate.strip_prefix(given).is_some_and(more) || candidate.strip_suffix(given).is_some_and(more))
 }
 
-/// Insertions, deletions, replacements and swaps of neighbours that turn one text into the other.
+/// Counts the insertions, deletions, substitutions and adjacent transpositions that turn `from` into `to`.
 fn distance(from: &str, to: &str) -> usize {
     let from: Vec<char> = from.chars().collect();
     let to: Vec<char> = to.chars().collect();

@@ -1,25 +1,24 @@
-//! Passwords and shared secrets: kept from every log and every listing, and read from the files that hold them.
+//! Redacts passwords and shared secrets in logs and listings, and reads them from their files.
 
 use super::{Config, ConfigError};
 use serde::{Deserialize, Serialize, Serializer};
 use std::{fmt, path::Path};
 
-/// What stands for a secret wherever a configuration is shown.
+/// The text that replaces a secret when a configuration is displayed.
 const HIDDEN: &str = "***";
 
-/// A value that neither `Debug` nor serialization shows; that there is none they do.
+/// A string that `Debug` and serialization redact. Serialization does show whether it is empty.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Wraps a secret.
     #[must_use]
     pub fn new(text: impl Into<String>) -> Secret {
         Secret(text.into())
     }
 
-    /// The secret itself, for whoever has to use it.
+    /// Returns the unredacted value.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0
@@ -38,7 +37,7 @@ impl Serialize for Secret {
     }
 }
 
-/// A text that may have a secret in it: `Debug` and serialization show the rest.
+/// Defines a string type that may contain a secret. `Debug` and serialization redact only the secret part.
 macro_rules! partly_secret {
     ($(#[$doc:meta])* $name:ident, $shown:ident) => {
         $(#[$doc])*
@@ -47,13 +46,12 @@ macro_rules! partly_secret {
         pub struct $name(String);
 
         impl $name {
-            /// Wraps a text.
             #[must_use]
             pub fn new(text: impl Into<String>) -> Self {
                 $name(text.into())
             }
 
-            /// The whole text, for whoever has to use it.
+            /// Returns the unredacted value.
             #[must_use]
             pub fn reveal(&self) -> &str {
                 &self.0
@@ -75,12 +73,12 @@ macro_rules! partly_secret {
 }
 
 partly_secret! {
-    /// `name=value`: the name is shown, and the value where it is made of placeholders alone.
+    /// A `name=value` pair. The value is redacted unless it consists only of placeholders.
     SecretPair, pair_without_value
 }
 
 partly_secret! {
-    /// A URL: shown without user and password, and without the values of its query that are not placeholders.
+    /// A URL. Its credentials are redacted, and so are query values that are not placeholders.
     SecretUrl, url_without_secrets
 }
 
@@ -101,7 +99,7 @@ fn url_without_secrets(url: &str) -> String {
     format!("{scheme}{host}{path}{}", query.join("&"))
 }
 
-/// Nothing but `${…}`, or nothing.
+/// Returns true if `text` is empty or consists only of `${…}` placeholders.
 fn is_placeholders(mut text: &str) -> bool {
     while let Some((_, behind)) = text.strip_prefix("${").and_then(|rest| rest.split_once('}')) {
         text = behind;
@@ -109,8 +107,8 @@ fn is_placeholders(mut text: &str) -> bool {
     text.is_empty()
 }
 
-/// Reads the secret files that the configuration and the environment name. A secret that is both written down and
-/// named by a file is refused, since nobody could tell which of the two is in force.
+/// Reads the secret files that the configuration and the environment name. Setting a secret both inline and as a file
+/// is an error, because it would be unclear which one applies.
 pub(super) fn read_files(config: &mut Config, admin_password_file: Option<&Path>) -> Result<(), ConfigError> {
     let cluster = &mut config.cluster;
     fill(&mut cluster.secret, cluster.secret_file.as_deref(), "cluster.secret", "cluster.secret_file")?;
@@ -135,10 +133,7 @@ fn fill(secret: &mut Option<Secret>, file: Option<&Path>, key: &str, file_key: &
     Ok(())
 }
 
-/// The content of a secret file, without the line end that editors add.
-///
-/// # Errors
-/// When it cannot be read, is empty, too long or no text.
+/// Reads a secret file and strips the trailing newline. Fails if the file is unreadable, empty, too long or not text.
 fn read_secret(named_by: &str, path: &Path) -> Result<Secret, ConfigError> {
     let failed = |reason: String| ConfigError::SecretFile { key: named_by.to_owned(), path: path.to_owned(), reason };
     rollcall_text_files::read_secret_file(path).map(Secret::new).map_err(failed)

@@ -1,21 +1,20 @@
-//! The effective configuration, key by key, with where each value came from. Secrets stay hidden.
+//! Lists the effective configuration with the origin of each value. Secrets are redacted.
 
 use super::{KEYS, Kind, Loaded, Origin, environment::variable_name};
 use toml::{Table, Value};
 
-/// One key as it is in effect.
+/// The effective value of one key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// Its path, with numbers for places in lists.
+    /// The key's path, including list indexes.
     pub path: String,
-    /// The value as TOML writes it; `None` when it is not set and has no default.
+    /// The value in TOML syntax, or `None` if it is unset and has no default.
     pub value: Option<String>,
-    /// Where the value came from.
     pub origin: Origin,
 }
 
 impl Loaded {
-    /// Every key as it is in effect, in the order of the reference.
+    /// Returns the effective value of every key, in the order of the reference page.
     #[must_use]
     pub fn entries(&self) -> Vec<Entry> {
         let table = Table::try_from(&self.config).unwrap_or_default();
@@ -39,7 +38,7 @@ impl Loaded {
             if let Some(name) = key.path.strip_prefix(&prefix) {
                 let place = format!("{path}[{index}].{name}");
                 let value = entry.get(name);
-                // A secret read from its file is shown as hidden, and where it came from by the file's key.
+                // A secret read from a file is redacted, and its origin is that of its `_file` key.
                 entries.push(self.entry(place, value));
             }
         }
@@ -57,7 +56,7 @@ impl Loaded {
     }
 }
 
-/// The value at a path without lists.
+/// Returns the value at a dotted path that contains no list indexes.
 pub(super) fn value_at<'a>(table: &'a Table, path: &str) -> Option<&'a Value> {
     match path.split_once('.') {
         None => table.get(path),
@@ -66,7 +65,7 @@ pub(super) fn value_at<'a>(table: &'a Table, path: &str) -> Option<&'a Value> {
 }
 
 impl super::Key {
-    /// The environment variable that sets this key; `N` stands for a place in a list of tables.
+    /// Returns the environment variable that sets this key. `N` stands for an index in a list of tables.
     #[must_use]
     pub fn variable(&self) -> String {
         variable_name(self.path)

@@ -1,6 +1,6 @@
-//! Settings that contradict each other or would let strangers in, each with a sentence that says what to set.
+//! Rejects settings that are out of range, conflict, or expose the node without authentication.
 //!
-//! Everything is checked before anything is reported, so that a configuration is put right in one go.
+//! All errors are collected before any is reported, so that the operator can fix them in one pass.
 
 use super::{BootstrapPolicy, BootstrapUser, ClusterConfig, Config, ConfigError, Limits, Profile};
 use std::{
@@ -8,32 +8,29 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-/// Longest node, cluster and policy name, in bytes.
+/// Maximum length of a node, cluster or policy name.
 const NAME_BYTES_MAX: usize = 64;
-/// Longest user name, in bytes.
 const USERNAME_BYTES_MAX: usize = 256;
-/// Most partitions of a cluster: each is a Raft group on every node that holds a copy.
+/// Each partition is a Raft group on every node that has a replica, so their number is limited.
 const PARTITIONS_MAX: u16 = 1_024;
-/// Most copies of a partition: beyond it every commit waits for more nodes and none is safer.
+/// More replicas than this would slow every commit without making it safer.
 const REPLICAS_MAX: u32 = 7;
-/// Shortest and longest lease. Below, a busy disk looks like a dead node; above, a dead node's clients look alive.
+/// With a shorter lease, a busy disk looks like a dead node. With a longer one, a dead node's clients appear online for
+/// too long.
 const LEASE_MS: (u64, u64) = (1_000, rollcall_cluster::LEASE_MS_MAX as u64);
-/// Fewest and most transitions that a partition keeps. Below, hardly anybody keeps up; above, they take gigabytes of memory.
+/// With fewer feed entries per partition, few consumers can keep up. More entries take gigabytes of memory.
 const FEED_ENTRIES_MAX: (u32, u32) = (1_000, 10_000_000);
-/// Shortest deadline of a status query: one round between nodes needs about this.
+/// One round trip between nodes takes about this long.
 const STATUS_DEADLINE_MS_MIN: u64 = 10;
-/// Smallest bound on MQTT packets that still lets a plain CONNECT in.
+/// The smallest packet size limit that still fits a plain CONNECT.
 const PACKET_BYTES_MIN: u32 = 128;
-/// A server accepts client ids of 1 to 23 bytes (MQTT-3.1.3-5).
+/// A server must accept client ids of 1 to 23 bytes (MQTT-3.1.3-5).
 const CLIENT_ID_BYTES_MIN: u32 = 23;
-/// Shortest wait for a CONNECT; none at all would keep silent connections for ever.
+/// The CONNECT timeout cannot be disabled, because idle connections would then stay open forever.
 const CONNECT_TIMEOUT_MS_MIN: u32 = 100;
 
 impl Config {
-    /// Checks the relations between settings.
-    ///
-    /// # Errors
-    /// All that must be changed. On success, what is allowed but probably not meant.
+    /// Validates the settings. Returns the warnings about valid but probably unintended settings, or else all errors.
     pub fn validate(&self) -> Result<Vec<String>, ConfigError> {
         let mut findings = Findings::default();
         findings.node(self);
@@ -47,7 +44,7 @@ impl Config {
         findings.telemetry(self);
         findings.authenticators(&self.auth, &self.listeners);
         if self.auth.authenticators.is_empty() && !self.auth.anonymous {
-            findings.refuse("auth.authenticators is empty, so that nobody can come in; set [\"users\"]");
+            findings.refuse("auth.authenticators is empty, so no client can authenticate; set it to [\"users\"]");
         }
         if self.auth.admin_password.as_ref().is_some_and(|password| password.reveal().is_empty()) {
             findings.refuse("ROLLCALL_ADMIN_PASSWORD is empty; set a password or unset the variable");
@@ -79,7 +76,7 @@ impl Findings {
         let node = &config.node;
         self.name("node.name", &node.name);
         if node.data_dir.as_os_str().is_empty() {
-            self.refuse("node.data_dir is empty; set the directory this node keeps its data in");
+            self.refuse("node.data_dir is empty; set it to the directory for this node's data");
         }
         if !is_host(&node.advertise_host) {
             self.refuse(format!(
@@ -97,8 +94,8 @@ impl Findings {
         self.within("cluster.feed_entries_max", cluster.feed_entries_max, FEED_ENTRIES_MAX);
         if cluster.status_deadline_ms < STATUS_DEADLINE_MS_MIN || cluster.status_deadline_ms >= cluster.lease_ms {
             self.refuse(format!(
-                "cluster.status_deadline_ms must be at least {STATUS_DEADLINE_MS_MIN} and less than cluster.lease_ms \
-                 ({}), not {}: a query must end before the node may no longer serve",
+                "cluster.status_deadline_ms must be at least {STATUS_DEADLINE_MS_MIN} and less than \
+                 cluster.lease_ms ({}), not {}: a query must finish before the node's lease expires",
                 cluster.lease_ms, cluster.status_deadline_ms
             ));
         }
@@ -113,27 +110,27 @@ impl Findings {
             self.refuse("cluster.expect_nodes must be at least 1");
         } else if cluster.expect_nodes > 1 && seeds == 0 {
             self.refuse(format!(
-                "cluster.expect_nodes is {} but cluster.seeds is empty; set the mesh address of every node that forms \
-                 the cluster",
+                "cluster.expect_nodes is {} but cluster.seeds is empty; list the mesh address of every node \
+                 that bootstraps the cluster",
                 cluster.expect_nodes
             ));
         } else if seeds > 1 && cluster.expect_nodes < seeds {
             self.warn(format!(
-                "cluster.expect_nodes is {} while cluster.seeds names {seeds} nodes; set it to the number of nodes that \
-                 form the cluster",
+                "cluster.expect_nodes is {} but cluster.seeds lists {seeds} nodes; set it to the number of \
+                 nodes that bootstrap the cluster",
                 cluster.expect_nodes
             ));
         }
         if cluster.expect_nodes > 1 && cluster.replicas > cluster.expect_nodes {
             self.warn(format!(
-                "cluster.replicas is {} but the cluster is formed by {} nodes; each partition has {} copies until more \
-                 join",
+                "cluster.replicas is {} but only {} nodes bootstrap the cluster; each partition has {} \
+                 replicas until more nodes join",
                 cluster.replicas, cluster.expect_nodes, cluster.expect_nodes
             ));
         }
         if cluster.replicas.is_multiple_of(2) {
             self.warn(format!(
-                "cluster.replicas is {}; an even number survives no more failures than {}",
+                "cluster.replicas is {}; an even number tolerates no more failures than {}",
                 cluster.replicas,
                 cluster.replicas.saturating_sub(1)
             ));
@@ -141,29 +138,31 @@ impl Findings {
         let mut seen = BTreeSet::new();
         for seed in &cluster.seeds {
             if host_and_port(seed).is_none() {
-                self.refuse(format!("cluster.seeds must hold addresses such as \"n1.example:7400\", not {seed:?}"));
+                self.refuse(format!(
+                    "cluster.seeds must contain host:port addresses such as \"n1.example:7400\", not {seed:?}"
+                ));
             } else if !seen.insert(seed) {
-                self.refuse(format!("cluster.seeds names {seed} twice"));
+                self.refuse(format!("cluster.seeds lists {seed} twice"));
             }
         }
     }
 
-    /// Nodes that do not prove themselves to each other may only meet on loopback.
+    /// Checks the mesh settings. Nodes that do not authenticate each other are restricted to loopback.
     fn mesh(&mut self, config: &Config) {
         let cluster = &config.cluster;
         if cluster.secret.as_ref().is_some_and(|secret| secret.reveal().is_empty()) {
-            self.refuse("cluster.secret is empty; set a long random text, the same on all nodes");
+            self.refuse("cluster.secret is empty; set it to a long random string that is the same on all nodes");
         }
         if let Some(tls) = &cluster.tls {
             for (key, file) in [("ca_file", &tls.ca_file), ("cert_file", &tls.cert_file), ("key_file", &tls.key_file)] {
                 if file.as_os_str().is_empty() {
-                    self.refuse(format!("cluster.tls needs all of its files; set cluster.tls.{key}"));
+                    self.refuse(format!("cluster.tls is incomplete; set cluster.tls.{key}"));
                 }
             }
         }
         let outside = if config.listeners.mesh.ip().is_loopback() {
             let seed = cluster.seeds.iter().find(|seed| !is_loopback(seed));
-            seed.map(|seed| format!("cluster.seeds names {seed}"))
+            seed.map(|seed| format!("cluster.seeds lists {seed}"))
         } else {
             Some(format!("listeners.mesh is {}", config.listeners.mesh))
         };
@@ -177,8 +176,8 @@ impl Findings {
         let host = &config.node.advertise_host;
         if cluster.seeds.iter().any(|seed| !is_loopback(seed)) && is_loopback_host(host) {
             self.refuse(format!(
-                "node.advertise_host is {host}, under which the other nodes would reach themselves; set the host name \
-                 or address of this node"
+                "node.advertise_host is {host}, a loopback address that other nodes cannot reach; set it to \
+                 the host name or address of this node"
             ));
         }
     }
@@ -190,7 +189,7 @@ impl Findings {
         for (index, (key, address)) in bound.iter().enumerate() {
             let clash = bound[..index].iter().find(|(_, other)| overlap(*address, *other));
             if let Some((other, _)) = clash {
-                self.refuse(format!("listeners.{other} and listeners.{key} both want {address}; set different ports"));
+                self.refuse(format!("listeners.{other} and listeners.{key} both use {address}; set different ports"));
             }
         }
         let over_tls = [("mqtts", listeners.mqtts), ("wss", listeners.wss), ("https", listeners.https)];
@@ -209,9 +208,9 @@ impl Findings {
         let is_guarded = listeners.admin_tls || listeners.admin_firewalled;
         if let Some(admin) = listeners.admin.filter(|admin| !admin.ip().is_loopback() && !is_guarded) {
             self.warn(format!(
-                "listeners.admin is {admin}, where passwords and tokens of operators pass unencrypted; set \
-                 listeners.admin_tls = true, or let nobody but operators and probes reach it and set \
-                 ROLLCALL_ADMIN_FIREWALLED=true"
+                "listeners.admin is {admin} without TLS, so operators' passwords and tokens are sent \
+                 unencrypted; set listeners.admin_tls = true, or restrict access to operators and probes and \
+                 set ROLLCALL_ADMIN_FIREWALLED=true"
             ));
         }
         let authorities = |tls: &super::ListenerTls| {
@@ -221,31 +220,34 @@ impl Findings {
             && listeners.tls.windows(2).any(|pair| authorities(&pair[0]) != authorities(&pair[1]))
         {
             self.refuse(
-                "listeners.https cannot tell which certificate's clients must show one; set the same client_ca_file, \
-                 client_ca_registered and client_certificate_optional in every [[listeners.tls]], or leave listeners.https off",
+                "listeners.https does not support different client certificate settings per server name; set \
+                 the same client_ca_file, client_ca_registered and client_certificate_optional in every \
+                 [[listeners.tls]], or turn listeners.https off",
             );
         }
         for (index, tls) in listeners.tls.iter().enumerate() {
             for (key, file) in [("cert_file", &tls.cert_file), ("key_file", &tls.key_file)] {
                 if file.as_os_str().is_empty() {
-                    self.refuse(format!("listeners.tls[{index}] needs both of its files; set {key}"));
+                    self.refuse(format!("listeners.tls[{index}] is incomplete; set {key}"));
                 }
             }
         }
     }
 
-    /// What everybody can reach must know who may come in.
+    /// Checks that listeners outside loopback require authentication.
     fn strangers(&mut self, config: &Config) {
         let outside = config.listeners.open_to_clients();
         let Some((key, address)) = outside.iter().find(|(_, address)| !address.ip().is_loopback()) else { return };
         let place = format!("listeners.{key} is {address}, which is not loopback");
         if config.node.profile == Profile::Conformance {
             self.refuse(format!(
-                "{place}, and node.profile = \"conformance\" lets everybody in; set it to \"default\""
+                "{place}, and node.profile = \"conformance\" disables authentication; set it to \"default\""
             ));
         }
         if config.auth.anonymous {
-            self.refuse(format!("{place}, and auth.anonymous lets everybody in; set auth.anonymous = false"));
+            self.refuse(format!(
+                "{place}, and auth.anonymous accepts clients without credentials; set auth.anonymous = false"
+            ));
         } else if config.auth.bootstrap_users.is_empty() && config.auth.admin_password.is_none() {
             self.refuse(format!(
                 "{place}, but no user is configured; set ROLLCALL_ADMIN_PASSWORD (or ROLLCALL_ADMIN_PASSWORD_FILE), or \
@@ -254,7 +256,7 @@ impl Findings {
         }
     }
 
-    /// Beside what the limits say of themselves: the least that leaves clients something.
+    /// Runs the limits' own validation, and enforces the minimums that clients need in order to connect.
     fn limits(&mut self, limits: &Limits, nodes: u32) {
         if let Err(error) = limits.validate_for(nodes.max(1)) {
             self.refuse(format!("limits: {error}"));
@@ -282,7 +284,7 @@ impl Findings {
                      not {name:?}"
                 ));
             } else if !seen.insert(name) {
-                self.refuse(format!("{place}.username {name} is there twice"));
+                self.refuse(format!("{place}.username {name} is a duplicate"));
             }
             if user.password.as_ref().is_none_or(|password| password.reveal().is_empty()) {
                 self.refuse(format!("{place} has no password; set password or password_file"));
@@ -296,17 +298,17 @@ impl Findings {
             let place = format!("auth.bootstrap_policies[{index}]");
             self.name(&format!("{place}.name"), &policy.name);
             if !seen.insert(policy.name.as_str()) {
-                self.refuse(format!("{place}.name {} is there twice", policy.name));
+                self.refuse(format!("{place}.name {} is a duplicate", policy.name));
             }
             if policy.actions.is_empty() {
                 self.refuse(format!("{place}.actions is empty; set at least one of \"connect\", \"pub\", \"sub\""));
             }
             if policy.qos.is_empty() || policy.qos.iter().any(|qos| *qos > 2) {
-                self.refuse(format!("{place}.qos must hold some of 0, 1, 2"));
+                self.refuse(format!("{place}.qos must contain one or more of 0, 1, 2"));
             }
             self.within(&format!("{place}.retain"), policy.retain, (1, 3));
             if let Some(ip) = policy.ip.as_deref().filter(|ip| !is_address_or_block(ip)) {
-                self.refuse(format!("{place}.ip must be an address or a block such as 10.0.0.0/8, not {ip:?}"));
+                self.refuse(format!("{place}.ip must be an IP address or a CIDR block such as 10.0.0.0/8, not {ip:?}"));
             }
             let mut patterns = policy.resources.iter().chain(&policy.client_id).chain(&policy.username);
             if let Some(pattern) = patterns.find(|pattern| rollcall_cluster::has_mosquitto_variable(pattern)) {
@@ -333,7 +335,8 @@ impl Findings {
         let starts_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
         if !starts_well || name.len() > NAME_BYTES_MAX || !name.chars().all(known) {
             self.refuse(format!(
-                "{key} must be 1 to {NAME_BYTES_MAX} of A-Z a-z 0-9 . _ - and start with a letter or digit, not {name:?}"
+                "{key} must be 1 to {NAME_BYTES_MAX} characters from A-Z a-z 0-9 . _ - and start with a \
+                 letter or digit, not {name:?}"
             ));
         }
     }
@@ -351,12 +354,12 @@ impl Findings {
     }
 }
 
-/// Whether two listeners cannot be bound together. Port 0 is a free port each time.
+/// Returns true if two listeners cannot both be bound. Port 0 never conflicts, because the system picks a free port.
 fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
     a.port() != 0 && a.port() == b.port() && (a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified())
 }
 
-/// Splits `host:port`, `[::1]:port` included.
+/// Splits `host:port` or `[ipv6]:port`.
 fn host_and_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
@@ -368,7 +371,7 @@ fn host_and_port(address: &str) -> Option<(&str, u16)> {
     is_host(host).then_some((host, port))
 }
 
-/// An IP address or a DNS name.
+/// Returns true if `host` is an IP address or a valid DNS name.
 fn is_host(host: &str) -> bool {
     let label = |label: &str| {
         !label.is_empty()

@@ -1,5 +1,5 @@
-//! Settings of the authenticators that contradict each other or are out of bounds. What can only be told by making one of
-//! them (a key, a template) is said when the node starts, and by `rollcall config check`.
+//! Rejects authenticator settings that conflict or are out of range. Invalid keys and templates are detected later,
+//! when the node starts or `rollcall config check` builds the authenticators.
 
 use super::{
     AuthConfig, Authenticator, ListenerTls, ListenersConfig,
@@ -7,18 +7,17 @@ use super::{
 };
 use std::collections::BTreeSet;
 
-/// Shortest and longest time between two fetches of a key set.
 const JWKS_REFRESH_S: (u32, u32) = (60, 1_000);
-/// Shortest and longest time for either part of a request to the HTTP authenticator.
+/// Allowed range of the HTTP authenticator's connect and read timeouts.
 const HTTP_TIMEOUT_S: (u32, u32) = (1, 30);
-/// Fewest and most such requests under way.
+/// Allowed range of `auth.http.requests_max`.
 const HTTP_REQUESTS: (u32, u32) = (1, 1_000);
 
 impl Findings {
     pub(super) fn authenticators(&mut self, auth: &AuthConfig, listeners: &ListenersConfig) {
         let mut seen = BTreeSet::new();
         for authenticator in auth.authenticators.iter().filter(|one| !seen.insert(**one)) {
-            self.refuse(format!("auth.authenticators names {:?} twice", authenticator.name()));
+            self.refuse(format!("auth.authenticators lists {:?} twice", authenticator.name()));
         }
         if seen.contains(&Authenticator::Jwks) {
             self.within("auth.jwks.refresh_s", auth.jwks.refresh_s, JWKS_REFRESH_S);
@@ -26,8 +25,8 @@ impl Findings {
         let asks_for_certificates = |tls: &ListenerTls| tls.client_ca_file.is_some() || tls.client_ca_registered;
         if seen.contains(&Authenticator::X509) && !listeners.tls.iter().any(asks_for_certificates) {
             self.refuse(
-                "auth.authenticators names \"x509\", but no listener asks for certificates; set client_ca_file or \
-                 client_ca_registered in [[listeners.tls]]",
+                "auth.authenticators lists \"x509\", but no listener requests client certificates; set \
+                 client_ca_file or client_ca_registered in [[listeners.tls]]",
             );
         }
         if seen.contains(&Authenticator::Http) {

@@ -1,5 +1,5 @@
-//! How a node without data learns who it is: by founding a cluster with its seeds, from seeds that have founded one with
-//! it, or by joining a cluster that runs.
+//! Obtains an identity for a node with an empty data directory. The node either bootstraps a cluster with its seeds,
+//! adopts the bootstrap that its seeds have already completed, or joins a running cluster.
 
 use crate::{
     errors::StartError,
@@ -17,16 +17,14 @@ use rollcall_types::NodeId;
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two rounds of asking the seeds.
 const ASK_EVERY: Duration = Duration::from_millis(100);
-/// One seed's answer is waited for this long.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
-/// Longest wait for one member's answer to the question for membership.
+/// Timeout for one member's response to a join request.
 const JOIN_WITHIN: Duration = Duration::from_secs(4);
-/// The reason for waiting is logged again after this many rounds.
+/// The reason for waiting is logged once per this many polling rounds.
 const SAY_WHY_EVERY: u32 = 50;
 
-/// What this node reports about itself, before and after it belongs to a cluster.
+/// The encoded [`Hello`] that this node returns to nodes that query it.
 #[derive(Default)]
 pub(crate) struct Greeting {
     bytes: ArcSwap<Vec<u8>>,
@@ -46,7 +44,7 @@ impl HelloSource for Greeting {
     }
 }
 
-/// Asks the seeds until the cluster is known and this node a member, then writes its beginning into the data directory.
+/// Polls the seeds until this node is a member of a cluster, then stores its identity in the data directory.
 pub(crate) async fn form(
     seeds: &[String],
     offline_record_keep_s: u32,
@@ -65,7 +63,7 @@ pub(crate) async fn form(
                 Some(reason) => reason,
             },
             Formation::JoinExisting { cluster_id, node } => {
-                // A founder that is late makes what the others made; everybody else is added.
+                // A late bootstrap member computes the same plan as the others. Any other node sends a join request.
                 let plan = node.and_then(|_| founded_with(mine, &answers, &cluster_id));
                 if let Some(plan) = plan {
                     return adopt(plan, offline_record_keep_s, directory, mine);
@@ -86,7 +84,7 @@ pub(crate) async fn form(
         if rounds.is_multiple_of(SAY_WHY_EVERY) {
             tracing::info!(%reason, "waiting for the cluster");
             for refusal in refusals {
-                tracing::warn!(%refusal, "a seed does not take this node for one of its cluster");
+                tracing::warn!(%refusal, "a seed rejected this node");
             }
         }
         rounds = rounds.wrapping_add(1);
@@ -98,10 +96,10 @@ pub(crate) async fn form(
     }
 }
 
-/// Asks the members among the seeds, one after the other, to be added. A sentence when none did.
+/// Sends a join request to each seed that is a member until one accepts. Otherwise returns the last error.
 async fn join(answers: &[SeedAnswer], mesh: &Mesh, mine: &Hello) -> Result<Beginning, String> {
     let request = Bytes::from(payload::encode(mine).map_err(|e| e.to_string())?);
-    let mut reason = "no seed that answers is a member".to_owned();
+    let mut reason = "no reachable seed is a cluster member".to_owned();
     let members = answers.iter().filter(|answer| answer.hello.as_ref().is_some_and(|hello| hello.formed.is_some()));
     for member in members {
         match mesh.join(&member.seed, request.clone(), JOIN_WITHIN).await {
@@ -112,12 +110,13 @@ async fn join(answers: &[SeedAnswer], mesh: &Mesh, mine: &Hello) -> Result<Begin
     Err(reason)
 }
 
-/// What the seeds say that take this node for none of theirs.
+/// Returns the error messages of the seeds that reject this node.
 pub(crate) async fn refusals(seeds: &[String], mesh: &Mesh) -> Vec<String> {
     ask(seeds, mesh).await.1
 }
 
-/// What the seeds say, and the sentences of those that refuse to say anything: another secret, another cluster.
+/// Queries all seeds. Returns their responses and the messages of those that reject this node, e.g. for a different
+/// secret or cluster.
 async fn ask(seeds: &[String], mesh: &Mesh) -> (Vec<SeedAnswer>, Vec<String>) {
     let answers = join_all(seeds.iter().map(async |seed| (seed, mesh.hello(seed, ANSWER_WITHIN).await))).await;
     let mut refusals = Vec::new();
@@ -131,8 +130,8 @@ async fn ask(seeds: &[String], mesh: &Mesh) -> (Vec<SeedAnswer>, Vec<String>) {
     (answers.collect(), refusals)
 }
 
-/// The plan that the founders made together, computed again from what they say of themselves: a founder that saw the
-/// others before this node did may have gone on already. It counts only if it is the cluster that exists.
+/// Recomputes the bootstrap plan from the seeds' hellos, for the case that other members bootstrapped before this node
+/// saw them all. Returns the plan only if it yields the existing cluster's id.
 fn founded_with(mine: &Hello, answers: &[SeedAnswer], cluster_id: &str) -> Option<FoundingPlan> {
     let before: Vec<SeedAnswer> = answers
         .iter()
@@ -153,23 +152,25 @@ fn adopt(
     directory: &DataDirectory,
     mine: &Hello,
 ) -> Result<(NodeId, Founding), StartError> {
-    let me = plan.id_of(mine.directory).ok_or_else(|| StartError::Internal("not among the founders".to_owned()))?;
-    // Accounts stay out of the directory's header: they come with the first command of the cluster group.
+    let me = plan
+        .id_of(mine.directory)
+        .ok_or_else(|| StartError::Internal("this node is not in the bootstrap plan".to_owned()))?;
+    // Users are not stored in the directory's header. The first command of the cluster group creates them.
     let founding = Founding::new(plan, Vec::new(), Vec::new(), offline_record_keep_s);
     keep(directory, me, &founding)?;
     Ok((me, founding))
 }
 
-/// Writes the identity into the data directory: from now on it is this node of this cluster.
+/// Writes the identity to the data directory, which binds the directory to this node and cluster.
 fn keep(directory: &DataDirectory, me: NodeId, founding: &Founding) -> Result<(), StartError> {
     let cluster = cluster_number(&founding.cluster_id)?;
     let bytes = payload::encode(founding).map_err(|e| StartError::Internal(e.to_string()))?;
     Ok(directory.adopt(cluster, me, bytes)?)
 }
 
-/// The cluster id as the data directory keeps it.
+/// Parses a hexadecimal cluster id into the form that the data directory stores.
 pub(crate) fn cluster_number(cluster_id: &str) -> Result<ClusterId, StartError> {
     u128::from_str_radix(cluster_id, 16)
         .map(ClusterId)
-        .map_err(|_| StartError::Internal(format!("{cluster_id:?} is no cluster id")))
+        .map_err(|_| StartError::Internal(format!("invalid cluster id {cluster_id:?}")))
 }

@@ -1,4 +1,4 @@
-//! Founding a cluster with the accounts of the configuration.
+//! Bootstraps a cluster with the users and policies from the configuration.
 
 use crate::{
     access::{
@@ -13,10 +13,10 @@ use rollcall_contracts::AskedChange;
 use rollcall_raft::Replication;
 use std::{sync::Arc, time::Duration};
 
-/// Longest wait until the keys of one of the first users are stored.
+/// Timeout for storing the SCRAM keys of one initial user.
 const KEYS_WITHIN: Duration = Duration::from_secs(3);
 
-/// Returns once the cluster is formed, by this node or by another.
+/// Returns when this node or another one has bootstrapped the cluster.
 pub(crate) async fn found(
     config: &Config,
     founding: &Founding,
@@ -33,8 +33,8 @@ pub(crate) async fn found(
     Ok(())
 }
 
-/// The keys of the first users follow the founding, which has no place for them. Another founder's founding may have been
-/// the one that counted: then these are keys of no user's password, and refused.
+/// Stores the SCRAM keys of the initial users, because the bootstrap command has no field for them. If another node's
+/// bootstrap command won, the password hashes differ and the cluster rejects these keys.
 async fn first_keys(config: &Config, accounts: FirstAccounts, replication: &Arc<Replication>) {
     for (username, keys) in accounts.scram_keys {
         let Some(user) = accounts.users.iter().find(|user| user.username == username) else { continue };
@@ -46,7 +46,7 @@ async fn first_keys(config: &Config, accounts: FirstAccounts, replication: &Arc<
             change: ManagedChange::SetScramKeys { username, password_hash, keys },
         };
         if manage(replication, &config.node.name, asked, KEYS_WITHIN).await.is_err() {
-            tracing::warn!("a first user has no keys for SCRAM-SHA-256: set its password again");
+            tracing::warn!("cannot store the SCRAM-SHA-256 keys of a bootstrap user; set the user's password again");
         }
     }
 }

@@ -1,6 +1,8 @@
-//! A node with a data directory introduces itself before it takes part in its cluster again, and whenever its registration is
-//! held up: its directory may be a copy, an old one, or one that the others have given up. Why they object is decided by
-//! `cluster::Introduction`.
+//! Checks with the other members whether this node may rejoin its cluster. Its data directory could be a copy, be out
+//! of date, or belong to a removed member.
+//!
+//! The check runs at start-up and whenever the node's registration is delayed. `cluster::Introduction` decides whether
+//! to reject the node.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -20,29 +22,28 @@ use std::sync::Weak;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// One member's answer is waited for this long.
+/// Timeout for one member's response.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
-/// Pause before the members are asked again whether another process still lives.
+/// Delay before the members are queried again about another process that may still be alive.
 const ASK_EVERY: Duration = Duration::from_millis(250);
-/// What an answer may have been under way, beside the time that it reports.
+/// Allowance for network delay, added to the last-seen age that a response reports.
 const ON_THE_WAY: Duration = Duration::from_millis(500);
 
-/// This process as it introduces itself.
+/// Sends this process's rejoin request to the other members.
 pub(crate) struct Introducing {
     pub(crate) mesh: Arc<Mesh>,
-    /// Where members were, or are to be found.
+    /// Mesh addresses of the known members and the configured seeds.
     pub(crate) addresses: BTreeSet<String>,
-    /// With the logs as they were at the start.
+    /// The request, with the last log indexes as of start-up.
     pub(crate) introduction: Introduction,
     pub(crate) store: Weak<Store>,
 }
 
 impl Introducing {
-    /// Returns once no member that answers objects. Where another process of this directory lived a moment ago, it may have
-    /// died since; where it lives on, this one must not.
+    /// Returns `Ok` when no reachable member rejects this process, or else the rejection.
     ///
-    /// # Errors
-    /// When this process must not take part.
+    /// If another process recently ran as this node, it may have died since. This function therefore retries, and fails
+    /// only if that process was seen alive after the call began.
     pub(crate) async fn introduce(&self) -> Result<(), Objection> {
         let begun = Instant::now();
         loop {
@@ -59,7 +60,8 @@ impl Introducing {
         }
     }
 
-    /// What weighs most of all that is objected. Members that are silent, or of an earlier release, object to nothing.
+    /// Returns the most serious rejection from any member. Unreachable members and those of an earlier release reject
+    /// nothing.
     pub(crate) async fn ask(&self) -> Option<Objection> {
         let ends_now = || self.store.upgrade().map(|store| store.log_ends()).unwrap_or_default();
         ask_while_logs_grow(&self.introduction.log_ends, ends_now, |log_ends| self.ask_once(log_ends)).await
@@ -77,8 +79,8 @@ impl Introducing {
 
 type LogEnds = BTreeMap<GroupId, u64>;
 
-/// A node that takes part goes on acknowledging entries, so a log that has changed since the start is not to be judged by its
-/// end. Asks again at most once for each log.
+/// Queries the members and excludes every log that has changed since start-up from the staleness check. A running node
+/// keeps acknowledging entries, so the initial end of such a log proves nothing. Retries at most once per log.
 async fn ask_while_logs_grow<F: Future<Output = Option<Objection>>>(
     at_start: &LogEnds,
     now: impl Fn() -> LogEnds,
@@ -100,7 +102,7 @@ async fn ask_while_logs_grow<F: Future<Output = Option<Objection>>>(
     }
 }
 
-/// [`OtherMembers`] over the mesh.
+/// Implements [`OtherMembers`] over the mesh.
 pub(crate) struct MeshMembers {
     pub(crate) introducing: Introducing,
     pub(crate) forwarder: Arc<Forwarder>,
@@ -121,7 +123,7 @@ impl OtherMembers for MeshMembers {
     }
 }
 
-/// Answers a node that introduces itself; `None` where this is another request.
+/// Handles a rejoin request. Returns `None` if `request` is of another type.
 pub(crate) fn answer(replication: &Replication, request: &[u8]) -> Option<Result<Bytes, String>> {
     let (LIVENESS_FORMAT_VERSION, body) = payload::version(request, LIVENESS_FORMAT_VERSION).ok()? else { return None };
     let judge = || {
@@ -132,7 +134,7 @@ pub(crate) fn answer(replication: &Replication, request: &[u8]) -> Option<Result
         let heard_ms = |owner| groups.living().heard_ago_ms_at_most(owner);
         let objection = introduction.objection(&applied.state, heard_ms, &acknowledged);
         if let Some(objection) = &objection {
-            tracing::info!(node = %introduction.node, ?objection, "a node that comes back is told to stay away");
+            tracing::info!(node = %introduction.node, ?objection, "rejected a node's rejoin request");
         }
         payload::encode_as(LIVENESS_FORMAT_VERSION, &objection).map(Bytes::from).map_err(|e| e.to_string())
     };

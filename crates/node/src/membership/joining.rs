@@ -1,4 +1,4 @@
-//! Becoming a member of a cluster that runs: the side of a member that is asked, and what it answers.
+//! Handles the requests of new nodes to join a running cluster.
 
 use bytes::Bytes;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, Founding, FoundingMember, Hello};
@@ -7,19 +7,19 @@ use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Longest wait for the new member to be committed.
+/// Timeout for the cluster group to commit the new member.
 const ADD_WITHIN: Duration = Duration::from_secs(2);
 
-/// What a new member begins with.
+/// The identity and cluster description that a new member receives.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Beginning {
-    /// Its id.
+    /// The id assigned to the new member.
     pub(crate) node: NodeId,
-    /// The cluster as it is, the new member left out: by that it knows for ever that it founded nothing.
+    /// The current cluster without the new member. Its absence records permanently that it did not bootstrap the
+    /// cluster.
     pub(crate) founding: Founding,
 }
 
-/// Answers a node that asks to become a member.
 pub(crate) async fn answer(replication: &Replication, request: &[u8]) -> Result<Bytes, String> {
     let hello: Hello = payload::decode(request).map_err(|e| e.to_string())?;
     payload::encode(&admit(replication, hello).await?).map(Bytes::from).map_err(|e| e.to_string())
@@ -30,21 +30,23 @@ async fn admit(replication: &Replication, hello: Hello) -> Result<Beginning, Str
     let change = ClusterChange::AddMember { name: hello.name, directory: hello.directory, addresses: hello.addresses };
     match replication.cluster().change(&change, ADD_WITHIN).await {
         Ok(ClusterOutcome::MemberAdded { node }) => {
-            tracing::info!(%node, %name, "a member");
+            tracing::info!(%node, %name, "added a member to the cluster");
             let applied = replication.groups().cluster().replica().read();
-            let founding = beginning_of(&applied.state, node).ok_or("the cluster is not formed yet")?;
+            let founding = beginning_of(&applied.state, node).ok_or("the cluster is not bootstrapped yet")?;
             Ok(Beginning { node, founding })
         }
         Ok(ClusterOutcome::Refused(ClusterRefusal::StillAlive { .. })) => Err(format!(
-            "a node of the name {name} with another data directory is alive: stop it, or wait until its lease is over"
+            "a node named {name} with a different data directory is still alive; stop it, or wait until its \
+             lease expires"
         )),
         Ok(ClusterOutcome::Refused(refusal)) => Err(refusal.to_string()),
-        Ok(other) => Err(format!("the cluster answered {other:?}")),
+        Ok(other) => Err(format!("unexpected response from the cluster group: {other:?}")),
         Err(error) => Err(error.to_string()),
     }
 }
 
-/// The cluster as it is now, without accounts: those come with the cluster group's log.
+/// Describes the current cluster for a new member. Users and policies are omitted, because the cluster group's log
+/// replicates them.
 fn beginning_of(state: &ClusterState, newcomer: NodeId) -> Option<Founding> {
     let facts = state.facts()?;
     let members = state.members().iter().filter(|(id, _)| **id != newcomer).map(|(id, member)| FoundingMember {

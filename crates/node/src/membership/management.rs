@@ -1,4 +1,4 @@
-//! What the management API asks of this node about the members.
+//! Lets the management API list, drain and remove members, and list partitions.
 
 use crate::access::control::manage;
 use async_trait::async_trait;
@@ -8,17 +8,16 @@ use rollcall_raft::Replication;
 use rollcall_types::{GroupId, NodeId, NodeName};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// Longest wait for the cluster group to decide.
+/// Timeout for the cluster group to commit a leave or drain request.
 const LEAVE_WITHIN: Duration = Duration::from_secs(3);
 
-/// [`Membership`] over the replica of the cluster group.
+/// Implements [`Membership`] on the local replica of the cluster group.
 pub(crate) struct Management {
     node: String,
     replication: Arc<Replication>,
 }
 
 impl Management {
-    /// Of the node of this name.
     pub(crate) fn new(replication: Arc<Replication>, node: String) -> Self {
         Management { node, replication }
     }

@@ -1,5 +1,5 @@
-//! What this node does when the members change: links and streams to those there are, its share of the instance's
-//! limits, and what it announces to newcomers.
+//! Reacts to membership changes. It updates the mesh links, the forwarding streams, this node's share of the
+//! cluster-wide limits, and the hello that new nodes receive.
 
 use crate::{
     config::Config,
@@ -15,7 +15,6 @@ use rollcall_types::{NodeId, Owner};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
-/// What follows the members.
 pub(crate) struct Members {
     pub(crate) replication: Arc<Replication>,
     pub(crate) mesh: Arc<Mesh>,
@@ -23,12 +22,12 @@ pub(crate) struct Members {
     pub(crate) greeting: Arc<Greeting>,
     pub(crate) quota: Arc<NodeQuota>,
     pub(crate) config: Config,
-    /// What this node says of itself; what it says of the cluster follows the members.
+    /// This node's own part of the hello. The cluster part is filled in on each membership change.
     pub(crate) hello: Hello,
 }
 
 impl Members {
-    /// Runs until stopped.
+    /// Applies membership changes until `stop` is cancelled.
     pub(crate) async fn follow(self, stop: CancellationToken) {
         let groups = self.replication.groups();
         let mut watch = groups.cluster().replica().watch();
@@ -57,14 +56,17 @@ impl Members {
                 let hello = Hello { formed: formed.clone(), ..self.hello.clone() };
                 match self.greeting.set(&hello) {
                     Ok(()) => announced = formed,
-                    Err(error) => tracing::error!(%error, "newcomers are told of the members as they were"),
+                    Err(error) => {
+                        tracing::error!(%error, "cannot update this node's hello; new nodes receive an outdated member list")
+                    }
                 }
             }
             if members != shared_by {
                 self.quota.set_even(even_rates(&self.config, members), even_levels(&self.config, members));
                 shared_by = members;
             }
-            // Who has left is reached until the group feeds it no more, so that it learns of it.
+            // Keep the link to a removed member while the group still replicates to it, so that it learns of its
+            // removal.
             let fed = groups.cluster().handle().members();
             for (node, address) in known.iter().filter(|(node, _)| fed.contains(node)) {
                 peers.entry(*node).or_insert_with(|| address.clone());
@@ -84,7 +86,7 @@ impl Members {
     }
 }
 
-/// All members as they stand.
+/// Returns each member's latest incarnation and whether that incarnation is alive.
 fn standings_of(state: &ClusterState) -> BTreeMap<NodeId, Standing> {
     let standing = |id: &NodeId| {
         let last = state.last_incarnation(*id);

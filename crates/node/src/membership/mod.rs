@@ -1,4 +1,4 @@
-//! How a node founds a cluster, joins one or comes back, and follows its members.
+//! Bootstraps, joins or rejoins a cluster, and tracks its members.
 
 pub(crate) mod formation;
 pub(crate) mod founding;

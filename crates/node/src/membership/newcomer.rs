@@ -1,6 +1,7 @@
-//! Keeps a node that has joined unready until the cluster can afford to lose another node. It serves clients meanwhile.
+//! Keeps a newly joined node unready until the cluster can tolerate the loss of another node. The node serves clients
+//! in the meantime.
 //!
-//! The data directory records that the wait is over, so no later membership change makes this node unready again.
+//! The data directory records the end of the wait, so later membership changes do not make the node unready again.
 
 use crate::errors::StartError;
 use rollcall_raft::Groups;
@@ -17,7 +18,7 @@ use std::{
 /// How often a new member checks whether its replicas have arrived.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The wait of a new member.
+/// Tracks whether a new member is still waiting for its replicas.
 pub(crate) struct Newcomer {
     groups: Arc<Groups>,
     directory: DataDirectory,
@@ -29,13 +30,13 @@ impl Newcomer {
         Ok(Newcomer { groups, is_waiting: AtomicBool::new(directory.is_joining()?), directory })
     }
 
-    /// Why the node is not ready yet.
+    /// Returns the reason why the node is not ready, or `None` if the join is complete.
     pub(crate) fn not_ready(&self) -> Option<String> {
-        let reason = || self.missing().unwrap_or_else(|| "the end of the join is being recorded".to_owned());
+        let reason = || self.missing().unwrap_or_else(|| "recording that the join is complete".to_owned());
         self.is_waiting.load(Ordering::SeqCst).then(|| format!("joining: {}", reason()))
     }
 
-    /// Ends the wait once nothing is missing.
+    /// Waits until the join is complete, and records that in the data directory.
     pub(crate) async fn run(self: Arc<Self>) {
         if !self.is_waiting.load(Ordering::SeqCst) {
             return;
@@ -45,7 +46,7 @@ impl Newcomer {
         }
         let directory = self.directory.clone();
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || directory.set_joining(false)).await {
-            tracing::warn!(%error, "cannot record the end of the join; the next start checks the replicas again");
+            tracing::warn!(%error, "cannot record that the join is complete; the next start will check the replicas again");
         }
         self.is_waiting.store(false, Ordering::SeqCst);
         tracing::info!("the join is complete: no group depends on a former member or lacks a replica");
@@ -68,6 +69,9 @@ impl Newcomer {
         // The other voters can commit a move while this replica still lacks its last entries.
         let has_data =
             |group: GroupId| groups.handle(group).is_some_and(|h| h.votes() && h.configuration_is_committed());
-        settled.into_iter().find(|group| !has_data(*group)).map(|group| format!("{group} is still being copied here"))
+        settled
+            .into_iter()
+            .find(|group| !has_data(*group))
+            .map(|group| format!("{group} is still being copied to this node"))
     }
 }

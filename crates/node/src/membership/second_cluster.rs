@@ -1,8 +1,8 @@
-//! Keeps a member that has lost its disk and its seeds from serving as a second cluster of the same name.
+//! Prevents a member that has lost its disk and its seeds from serving as a second cluster with the same name.
 //!
-//! Its real cluster keeps dialling it, with the cluster name and the secret. An empty node does not bootstrap while that happens,
-//! and a node that has bootstrapped alone exits. A cluster of several members ignores such dials: a forgotten node of an earlier
-//! cluster must not be able to stop it.
+//! The original cluster keeps dialling that member with the cluster name and secret. While it does, an empty node does
+//! not bootstrap, and a node that has bootstrapped alone exits. A cluster with several members ignores such dials, so
+//! that a leftover node of an earlier cluster cannot stop it.
 
 use crate::{config::Config, errors::StartError};
 use rollcall_cluster::Founding;
@@ -11,22 +11,22 @@ use rollcall_raft::Groups;
 use std::time::Duration;
 use tokio::{sync::watch, time::Instant};
 
-/// How long a node listens for dials before it serves alone: the longest pause between two, and time to connect.
+/// How long a node waits for incoming dials before it serves alone: the maximum reconnect backoff plus time to connect.
 const LISTEN_TIME: Duration = BACKOFF_MAX.saturating_add(Duration::from_millis(250));
 /// A cluster that has not dialled for this long no longer prevents a bootstrap.
 const DIAL_EXPIRY: Duration = Duration::from_secs(5);
 
-/// Watches for dials by another cluster of this node's cluster name.
+/// Watches for dials from another cluster that has the same name as this node's cluster.
 pub(crate) struct SecondClusterGuard {
     dials: watch::Receiver<Option<ForeignDial>>,
-    /// When a cluster that dials this address has had time to do so.
+    /// The time by which another cluster would have dialled this address.
     listened_at: Instant,
-    /// A cluster that awaits a backup is meant to succeed the one that may still dial.
+    /// False if this cluster awaits a restore, because it is then meant to replace the cluster that may still dial.
     is_enabled: bool,
 }
 
 impl SecondClusterGuard {
-    /// Call it when the mesh has begun to listen.
+    /// Creates the guard. Call it after the mesh has started listening.
     pub(crate) fn new(config: &Config, mesh: &Mesh) -> Self {
         let cluster = &config.cluster;
         // Without a secret or TLS the mesh is confined to one machine, where a quick start matters more.
@@ -35,23 +35,24 @@ impl SecondClusterGuard {
         SecondClusterGuard { dials: mesh.foreign_dials(), listened_at, is_enabled: !cluster.await_restore }
     }
 
-    /// Why the cluster with this id and number of founders must not be bootstrapped now.
+    /// Returns the reason why the cluster must not be bootstrapped now, if any. `founders` is the number of bootstrap
+    /// members.
     pub(crate) async fn objection(&self, cluster_id: &str, founders: usize) -> Option<String> {
         if founders == 1 {
             tokio::time::sleep_until(self.listened_at).await;
         }
         let dial = self.dials.borrow().clone()?;
-        // Other founders that are ahead dial with the id of the new cluster.
+        // Bootstrap members that finished earlier dial with the new cluster's own id.
         (self.is_enabled && dial.cluster_id != cluster_id && dial.at.elapsed() < DIAL_EXPIRY).then(|| {
             format!(
-                "the cluster with the same name and id {} dials this node as a member, so it does not bootstrap another: \
-                 set `seeds` in [cluster] to running members, or stop that cluster",
+                "not bootstrapping a new cluster: cluster {}, which has the same name, connects to this node \
+                 as a member; set `seeds` in [cluster] to its running members, or stop that cluster",
                 dial.cluster_id
             )
         })
     }
 
-    /// Delays the start of a node that is alone until another cluster has had time to dial it.
+    /// Delays the start of a single-node cluster until another cluster has had time to dial it, and fails if one does.
     pub(crate) async fn check_start(&self, founding: &Founding, groups: &Groups) -> Result<(), StartError> {
         if !is_alone(founding, groups) {
             return Ok(());
@@ -59,7 +60,7 @@ impl SecondClusterGuard {
         tokio::time::timeout_at(self.listened_at, self.until_dialled(founding, groups)).await.map_or(Ok(()), Err)
     }
 
-    /// Waits until another cluster dials this node while it is alone.
+    /// Waits until another cluster dials this node while it is its cluster's only member.
     pub(crate) async fn until_dialled(&self, founding: &Founding, groups: &Groups) -> StartError {
         let mut dials = self.dials.clone();
         loop {
@@ -78,7 +79,7 @@ impl SecondClusterGuard {
     }
 }
 
-/// Whether this node bootstrapped its cluster alone and is its only member.
+/// Returns true if this node bootstrapped its cluster alone and is still the only member.
 fn is_alone(founding: &Founding, groups: &Groups) -> bool {
     matches!(&founding.members[..], [founder] if founder.id == groups.me())
         && groups.cluster().replica().read().state.members().len() <= 1

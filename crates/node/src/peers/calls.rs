@@ -1,4 +1,4 @@
-//! What peers ask of this node, and which part answers.
+//! Dispatches calls from other nodes to the component that handles them.
 
 use crate::{
     membership::{introduction, joining},
@@ -12,7 +12,7 @@ use rollcall_proto::Kind;
 use rollcall_types::NodeId;
 use std::sync::{Arc, OnceLock};
 
-/// Answers peers; refuses while the node starts.
+/// Handles calls from other nodes, and rejects them while this node is starting.
 pub(crate) struct PeerCalls(pub(crate) Arc<OnceLock<Parts>>);
 
 impl PeerCalls {

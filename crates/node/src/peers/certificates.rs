@@ -1,5 +1,4 @@
-//! The certificates between nodes, read again when their files change. What does not belong here: those that clients are
-//! shown (`tls`), and how the mesh uses them.
+//! Reloads the certificates for TLS between nodes when their files change.
 
 use crate::{config, errors::StartError, settings};
 use rollcall_mesh::Mesh;
@@ -9,8 +8,8 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 /// Changed files of `[cluster.tls]` that were read again, by result.
 const RELOADS: &str = "rollcall_mesh_tls_reloads_total";
 
-/// Looks at the files `every` so often, until what is given back is dropped. New ones that cannot be used together leave
-/// the old ones in force; connections that there are go on with those they were made with.
+/// Checks the files at the interval `every` until the returned watch is dropped. If the new files are invalid, the old
+/// certificates stay in use. Existing connections keep their certificates.
 pub(crate) fn watch(files: &config::MeshTls, mesh: Arc<Mesh>, every: Duration) -> Result<FileWatch, StartError> {
     metrics::describe_counter!(
         RELOADS,
@@ -26,13 +25,15 @@ pub(crate) fn watch(files: &config::MeshTls, mesh: Arc<Mesh>, every: Duration) -
         match renewed {
             Ok(()) => {
                 metrics::counter!(RELOADS, "result" => "taken").increment(1);
-                tracing::info!("changed certificates between nodes are in force");
+                tracing::info!("reloaded the certificates of [cluster.tls]");
             }
             Err(error) => {
                 metrics::counter!(RELOADS, "result" => "refused").increment(1);
-                tracing::error!(%error, "changed certificates between nodes cannot be used; the old ones stay in force");
+                tracing::error!(%error, "cannot reload the certificates of [cluster.tls]; the old ones remain in use");
             }
         }
     })
-    .map_err(|error| StartError::Internal(format!("no thread to look at the files of [cluster.tls]: {error}")))
+    .map_err(|error| {
+        StartError::Internal(format!("cannot start the thread that watches the files of [cluster.tls]: {error}"))
+    })
 }

@@ -1,4 +1,4 @@
-//! This node's end of the mesh.
+//! Handles calls from other nodes and reloads the mesh certificates.
 
 pub(crate) mod calls;
 pub(crate) mod certificates;

@@ -1,7 +1,7 @@
-//! This node's part of what the instance has only so many of at a time, its connections and subscriptions: what its lease
-//! brings, and how many are there and asked for.
+//! Tracks this node's share of the cluster-wide limits on connections and subscriptions. It applies the grants that
+//! come with each lease renewal, and reports usage and demand.
 //!
-//! What does not belong here: who gets how many (`quota`), heartbeats (`controller`), refusing (`broker`).
+//! The `quota` crate divides the limits among the nodes, and the broker enforces the share.
 
 use parking_lot::Mutex;
 use rollcall_broker::InstanceLimits;
@@ -11,19 +11,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What was asked for is counted over this time at least.
+/// Minimum period over which demand is measured.
 const COUNTED_FOR: Duration = Duration::from_millis(400);
-/// Room is asked for this many times what came lately: until the next answer more come.
+/// The node requests this multiple of its recent demand, because more requests arrive before the next grant.
 const ROOM_FOR: u32 = 2;
-/// For so long after somebody came, room for one more is asked for: a client that was refused comes again.
+/// The node requests at least one extra slot for this long after the last request, because a rejected client will
+/// retry.
 const LATELY: Duration = Duration::from_secs(5);
-/// A node that begins waits for so many answers at most until there is room; then it serves, though it lets nobody in.
+/// A starting node waits for at most this many grants to get capacity. It then serves even with a share of zero.
 const ANSWERS_WAITED_FOR: u32 = 20;
 
-/// See the module.
+/// This node's share of the cluster-wide connection and subscription limits.
 pub(crate) struct CapacityShare {
     usage: Arc<InstanceLimits>,
-    /// The instance's limits as this node is configured; 0: none.
+    /// The cluster-wide limits from this node's configuration. 0 means unlimited.
     limits: OfCapacities<u32>,
     state: Mutex<State>,
 }
@@ -31,27 +32,26 @@ pub(crate) struct CapacityShare {
 struct State {
     levels: OfCapacities<Part>,
     since: Instant,
-    /// Answers since the lease began.
+    /// The number of grants received since the lease began.
     answers: u32,
 }
 
-/// Of one level.
+/// This node's share of one limit, and the demand for it.
 #[derive(Clone, Copy)]
 struct Part {
     at_most: u32,
-    /// An even part, for a leader that shares nothing out.
+    /// The equal share, which applies if the leader does not divide this limit.
     even: u32,
-    /// The even part is in force.
     is_even: bool,
-    /// How many had been asked for when it was last looked at.
+    /// The total number of requests at the start of the current window.
     before: u64,
     asked: u32,
-    /// When somebody came last.
+    /// The end of the last window in which a request arrived.
     asked_at: Instant,
 }
 
 impl CapacityShare {
-    /// Where there is a limit, nobody is let in before the first grant.
+    /// Creates a share that admits nothing under a configured limit until the first grant.
     pub(crate) fn new(limits: OfCapacities<u32>, even: OfCapacities<u32>, usage: Arc<InstanceLimits>) -> Self {
         let now = Instant::now();
         let levels = even.map(|even| Part { at_most: 0, even, is_even: false, before: 0, asked: 0, asked_at: now });
@@ -61,7 +61,7 @@ impl CapacityShare {
         levels
     }
 
-    /// The even parts are others from now on.
+    /// Updates the equal shares and applies those that are in use.
     pub(crate) fn set_even(&self, even: OfCapacities<u32>) {
         let mut state = self.state.lock();
         for (part, even) in state.levels.iter_mut().zip(even) {
@@ -73,7 +73,7 @@ impl CapacityShare {
         self.put_in_force(&state);
     }
 
-    /// The instance's limits, by level.
+    /// Returns the configured cluster-wide limits.
     pub(crate) fn limits(&self) -> OfCapacities<u32> {
         self.limits
     }
@@ -103,7 +103,8 @@ impl CapacityShare {
         said
     }
 
-    /// True when the leader is to hear soon what became of it.
+    /// Applies a grant. Returns true if the node should send its next heartbeat early, because a share changed or it
+    /// still awaits capacity.
     pub(crate) fn apply_grant(&self, granted: OfCapacities<Option<u32>>) -> bool {
         let mut state = self.state.lock();
         state.answers = state.answers.saturating_add(1);
@@ -117,12 +118,12 @@ impl CapacityShare {
         changed || self.lacks(&state)
     }
 
-    /// Whether it begins and there is no room yet.
+    /// Returns true if the node is starting and still awaits capacity.
     pub(crate) fn is_starved(&self) -> bool {
         self.lacks(&self.state.lock())
     }
 
-    /// The lease is over, and so are the grants.
+    /// Revokes all grants when the lease ends.
     pub(crate) fn revoke(&self) {
         let mut state = self.state.lock();
         state.answers = 0;

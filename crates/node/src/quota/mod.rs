@@ -1,4 +1,4 @@
-//! This node's share of the instance's limits.
+//! Tracks this node's share of the cluster-wide limits.
 
 pub(crate) mod capacity_share;
 pub(crate) mod rate_share;

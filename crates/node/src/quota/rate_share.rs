@@ -1,7 +1,7 @@
-//! This node's part of the instance's rates: what its lease brings, and what it is asked for. With it goes the part of the
-//! instance's levels.
+//! Tracks this node's share of the cluster-wide rate limits. It applies the grants that come with each lease renewal,
+//! reports demand, and delegates the connection and subscription limits to [`CapacityShare`].
 //!
-//! What does not belong here: who gets how much (`quota`), heartbeats (`controller`), the limiter (`admission`).
+//! The `quota` crate divides the limits among the nodes, and the `admission` crate enforces the share.
 
 use crate::quota::capacity_share::CapacityShare;
 use parking_lot::Mutex;
@@ -16,17 +16,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Demand is counted over this time at least: in less, a few requests would look like many.
+/// Minimum period over which demand is measured. In a shorter one, a few requests would look like a high rate.
 const COUNTED_FOR: Duration = Duration::from_millis(400);
 /// This node's share of each cluster-wide rate limit, per second; 0 without a limit.
 const GRANT: &str = "rollcall_quota_grant_per_second";
 const DEMAND: &str = "rollcall_quota_demand_per_second";
 const OWED: &str = "rollcall_quota_owed";
 
-/// See the module.
+/// This node's share of all cluster-wide limits.
 pub(crate) struct NodeQuota {
     admission: Arc<Admission>,
-    /// The instance's limits as this node is configured; 0: none.
+    /// The cluster-wide rate limits from this node's configuration. 0 means unlimited.
     limits: OfRates<u32>,
     burst_percent: u32,
     state: Mutex<State>,
@@ -35,28 +35,27 @@ pub(crate) struct NodeQuota {
 
 struct State {
     rates: OfRates<Part>,
-    /// What every node has of each rate.
+    /// Every node's share of each rate limit, as of the last grant.
     parts: OfRates<Vec<QuotaPart>>,
-    /// The same of each level.
+    /// Every node's share of the connection and subscription limits, as of the last grant.
     level_parts: OfCapacities<Vec<QuotaPart>>,
     since: Instant,
 }
 
-/// Of one rate.
+/// This node's share of one rate limit, and the demand for it.
 #[derive(Clone, Copy)]
 struct Part {
     in_force: Share,
-    /// An even part, for a leader that shares nothing out.
+    /// The equal share, which applies if the leader does not divide this limit.
     even: Share,
-    /// The even part is in force.
     is_even: bool,
-    /// When it was last looked at.
+    /// The total number of requested units at the start of the current window.
     asked: u64,
     demand: u32,
 }
 
 impl NodeQuota {
-    /// Nothing is admitted before the first grant, where there is a limit.
+    /// Creates a quota that admits nothing under a configured limit until the first grant.
     pub(crate) fn new(
         limits: OfRates<u32>,
         burst_percent: u32,
@@ -89,7 +88,7 @@ impl NodeQuota {
         NodeQuota { admission, limits, burst_percent, state: Mutex::new(state), levels }
     }
 
-    /// The even parts are others from now on.
+    /// Updates the equal shares and applies those that are in use.
     pub(crate) fn set_even(&self, even: OfRates<Share>, of_levels: OfCapacities<u32>) {
         self.levels.set_even(of_levels);
         let mut state = self.state.lock();
@@ -101,7 +100,7 @@ impl NodeQuota {
         }
     }
 
-    /// True when it changes something.
+    /// Sets the share of one rate. Returns true if it changed.
     fn put(&self, rate: InstanceRate, part: &mut Part, share: Share) -> bool {
         if part.in_force == share {
             return false;
@@ -111,7 +110,7 @@ impl NodeQuota {
         true
     }
 
-    /// The rates that have a limit.
+    /// Returns the rates that have a limit.
     fn limited<'s>(&self, state: &'s mut State) -> impl Iterator<Item = (InstanceRate, &'s mut Part)> {
         let rates = InstanceRate::ALL.into_iter().zip(&mut state.rates);
         rates.zip(self.limits).filter(|(_, limit)| *limit > 0).map(|(rate, _)| rate)
@@ -174,7 +173,7 @@ impl QuotaShare for NodeQuota {
                 Some(None) => Share::NoGrant,
                 None => part.even,
             };
-            // Nothing as yet is asked about again soon.
+            // Without a grant, the node sends its next heartbeat early to request one.
             soon |= self.put(rate, part, share) || share == Share::NoGrant;
         }
         (state.parts, state.level_parts) = (grant.parts, grant.level_parts);

@@ -1,6 +1,7 @@
-//! Claim, release, kick, another keep-alive or session expiry: the numbered operations of nodes, and the answers to those that arrive once more.
+//! Applies the operations that nodes propose (claim, release, kick, and changes of keep-alive or session expiry) and
+//! responds to their retries.
 //!
-//! What does not belong here: numbering (`state.rs`), and what an ending entails (`ending.rs`).
+//! `state.rs` checks the sequence numbers, and `ending.rs` applies the effects of a disconnect.
 
 use crate::{
     ClaimDetails, ConnectionFacts, Displaced, Operation, Outcome, PartitionState, Record, Refusal, Transition,
@@ -8,14 +9,15 @@ use crate::{
 };
 use rollcall_types::{ClientId, DisconnectReason, Epoch, OperationNumber, Owner};
 
-/// The rules that a claim is applied by. Each kind adds to the one before.
+/// The rules under which a claim is applied. Each variant includes the rules of the previous one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum ClaimKind {
-    /// Where accounts are bound, no other account may take the connection over.
+    /// If the client id is bound to its user, no other user may take over the connection.
     Plain,
-    /// Nor the session, which another account would discard, with the will that waits.
+    /// No other user may claim the id of an offline session either, which would discard the session and its scheduled
+    /// will.
     Guarded,
-    /// The session is known by the epoch with which it began.
+    /// The session is identified by the epoch at which it began.
     Session,
 }
 
@@ -30,14 +32,14 @@ impl ClaimKind {
 }
 
 impl PartitionState {
-    /// Applies an operation whose number is the next one.
+    /// Applies an operation that has the next expected sequence number.
     pub(crate) fn apply_operation(&mut self, owner: Owner, number: OperationNumber, operation: Operation) -> Outcome {
         match operation {
             Operation::Claim(details) => self.claim(owner, number, *details, ClaimKind::Plain),
             Operation::GuardedClaim(details) => self.claim(owner, number, *details, ClaimKind::Guarded),
             Operation::SessionClaim(details) => self.claim(owner, number, *details, ClaimKind::Session),
             Operation::Release { client_id, epoch, reason } => {
-                // Only the owner releases: nobody else can know that its connection ended.
+                // Only the owner may release a claim, because no other node can know that the connection ended.
                 self.end_current(&client_id, reason, |record| record.owner == owner && record.epoch == epoch)
             }
             Operation::Kick { client_id, epoch } => {
@@ -68,7 +70,7 @@ impl PartitionState {
         }
     }
 
-    /// Answers an operation whose number was applied before; changes nothing.
+    /// Returns the outcome for an operation whose sequence number was already applied.
     pub(crate) fn answer_retry(&self, owner: Owner, number: OperationNumber, operation: &Operation) -> Outcome {
         let claimed = |details: &ClaimDetails, kind: ClaimKind| {
             let record = self.records.get(details.client_id.as_str());
@@ -80,7 +82,7 @@ impl PartitionState {
             Operation::GuardedClaim(details) => claimed(details, ClaimKind::Guarded),
             Operation::SessionClaim(details) => claimed(details, ClaimKind::Session),
             Operation::Release { .. } | Operation::Kick { .. } => Outcome::NotCurrent,
-            // A claim that holds now held when this was applied.
+            // If the claim is active now, it was also active when the operation was first applied.
             Operation::ChangeKeepAlive { client_id, epoch, .. } => {
                 match self.records.get(client_id.as_str()).is_some_and(|record| record.is_held_by(owner, *epoch)) {
                     true => Outcome::Changed,
@@ -133,7 +135,7 @@ impl PartitionState {
         outcome
     }
 
-    /// Ends the client's online claim if `concerns` says that it is the one meant.
+    /// Ends the client's claim if it is online and the predicate `concerns` accepts its record.
     fn end_current(
         &mut self,
         client_id: &ClientId,

@@ -1,7 +1,6 @@
-//! How an online claim ends: the record turns offline, the feed records it, and the will it owes fires, waits or is
-//! cancelled.
+//! Applies a disconnect: marks the record offline, appends a feed entry, and fires, schedules or cancels the will.
 //!
-//! What does not belong here: who may end a claim (`claim.rs`, `fence.rs`).
+//! `claim.rs` and `fence.rs` decide whether a claim may be ended.
 
 use crate::{
     Transition,
@@ -15,22 +14,22 @@ use crate::{
 };
 use rollcall_types::{ClientId, DisconnectReason, Will};
 
-/// What follows the ending, which decides about the will.
+/// The connection that follows a disconnect, if any. It determines how the will is handled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Successor {
-    /// Nothing: the client is gone for now.
+    /// No connection follows.
     None,
-    /// Nothing, and a whole node's clients are gone with it. Their wills become due one after the other, in steps, so
-    /// that the feed of bounded length is not flooded with wills that nobody could read in time.
+    /// No connection follows, and all clients of the node were lost at once. Their wills fire in batches, so that the
+    /// bounded feed does not evict them before consumers can read them.
     NoneAfterNodeLoss,
     /// A newer connection of the same client id (MQTT 5.0, 3.1.4.5 and the comment in 3.1.3.2.2).
     Connection {
-        /// It ends the old session.
+        /// If true, the new connection discards the old session.
         clean_start: bool,
     },
 }
 
-/// The parts of the state that an ending writes, beside the record.
+/// The parts of the state, other than the record, that a disconnect updates.
 pub(crate) struct Endings<'a> {
     pub(crate) timeline: &'a mut Timeline,
     pub(crate) wills: &'a mut WaitingWills,
@@ -40,7 +39,7 @@ pub(crate) struct Endings<'a> {
 }
 
 impl Endings<'_> {
-    /// Ends the record's claim if it is online; otherwise does nothing.
+    /// Ends the record's claim. Does nothing if the client is already offline.
     pub(crate) fn end(
         &mut self,
         client_id: &ClientId,
@@ -64,13 +63,13 @@ impl Endings<'_> {
         }
     }
 
-    /// Decides about the will of a claim that just ended and owes it.
+    /// Fires, schedules or cancels the will of a claim that has just ended.
     fn settle_will(&mut self, client_id: &ClientId, record: &mut Record, will: Box<Will>, successor: Successor) {
         let wait_ms = record.will_wait_ms(will.delay_s);
         match successor {
-            // The new connection goes on with the session before the will's time: nothing is sent (MQTT-3.1.3-9).
+            // The new connection resumes the session before the will is due, so the will is cancelled (MQTT-3.1.3-9).
             Successor::Connection { clean_start: false } if wait_ms > 0 => {}
-            // The session ends here, by clean start, or because it never outlives its connection.
+            // The will is due now: a clean start or an expiry of 0 ends the session, or the will has no delay.
             Successor::Connection { .. } => self.fire(client_id, record, will),
             Successor::None if wait_ms == 0 => self.fire(client_id, record, will),
             Successor::None | Successor::NoneAfterNodeLoss => {
@@ -84,8 +83,8 @@ impl Endings<'_> {
         }
     }
 
-    /// A new connection arrives while the will of the last one may wait: fires it if it was due before or if its
-    /// session ends now, and cancels it otherwise.
+    /// Handles the previous connection's scheduled will when the client reconnects. Fires the will if it is already due
+    /// or a clean start ends its session, and cancels it otherwise.
     pub(crate) fn settle_waiting_will(&mut self, client_id: &ClientId, record: &mut Record, clean_start: bool) {
         let Presence::Offline { will_due, .. } = &mut record.presence else { return };
         let Some(due) = will_due.take() else { return };
@@ -95,8 +94,8 @@ impl Endings<'_> {
         }
     }
 
-    /// The record has another session expiry. If its connection is over already, a will that waits waits no longer than
-    /// its session (MQTT 5.0, 3.1.3.2.2), and the record may be forgotten at another time.
+    /// Applies a changed session expiry to an offline record. A scheduled will is moved forward if the session now ends
+    /// first (MQTT 5.0, 3.1.3.2.2), and the record may expire at a different time.
     pub(crate) fn session_ends_otherwise(&mut self, client_id: &ClientId, record: &mut Record) {
         let Some(offline) = record.offline() else { return };
         if record.is_forgettable() {

@@ -1,25 +1,25 @@
-//! Forgetting records that nothing needs any more, a page at a time: each step goes on where the last one stopped, and
-//! a pass that reached the end starts again from the beginning.
+//! Deletes expired records incrementally. Each step resumes where the previous one stopped, and the scan restarts from
+//! the beginning after it reaches the end.
 
 use crate::{PartitionState, Record};
 use rollcall_types::{ClientId, ClusterTime};
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 
-/// How far the present pass is, and whether another one is worth while.
+/// The progress of the scan for expired records, and the time that determines when another pass is useful.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Forgetting {
-    /// The last client looked at in this pass.
+    /// The last client scanned in the current pass.
     pub(crate) cursor: Option<ClientId>,
-    /// No record can be forgotten before this and the keeping time after it.
+    /// No record can be deleted before this time plus the retention period.
     pub(crate) oldest: Option<ClusterTime>,
-    /// The same for the part looked at in this pass, and for what went offline meanwhile.
+    /// Like `oldest`, but only for the records scanned in this pass and those that went offline during it.
     oldest_in_pass: Option<ClusterTime>,
 }
 
 impl Forgetting {
-    /// A record that can be forgotten one day went offline. How long its session keeps it longer, the next pass finds
-    /// out.
+    /// Records that a client whose record can expire went offline. The next pass determines whether its session extends
+    /// the retention.
     pub(crate) fn note_offline(&mut self, at: ClusterTime) {
         self.oldest = earlier(self.oldest, at);
         self.keep(at);
@@ -48,7 +48,7 @@ fn earlier(known: Option<ClusterTime>, at: ClusterTime) -> Option<ClusterTime> {
 }
 
 impl PartitionState {
-    /// Looks at the next `limit` records and drops those that are over.
+    /// Scans the next `limit` records and deletes the expired ones.
     pub(crate) fn forget(&mut self, keep_ms: u64, limit: u32) {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         if self.forgetting.cursor.is_none() {

@@ -1,4 +1,4 @@
-//! What each command does to a partition.
+//! The state transitions that commands cause in a partition.
 
 pub(crate) mod claim;
 pub(crate) mod ending;

@@ -1,30 +1,31 @@
-//! What a new cluster's partition takes over from a backup of another's: clients that are known and that nobody holds,
-//! and an epoch counter ahead of all that were ever issued.
+//! Restores a partition from another cluster's backup. All restored clients are offline, and the epoch counter is set
+//! above every epoch that the old cluster issued.
 //!
-//! What does not belong here: in which order parts of a backup come and which count (the log's shell), and the file.
+//! The caller reads the backup file and decides which parts to apply, and in which order.
 
 use crate::{PartitionState, Record, record::Presence, transitions::will::WaitingWill};
 use rollcall_types::{ClientId, Epoch, Incarnation, NodeId, Will};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Epochs that a restored partition leaves out. The cluster that is gone went on after the backup was taken, and
-/// readers keep the highest epoch they saw: what comes now has to be above it. More claims than one partition makes in
-/// years, and below 2^53 it happens two million times.
+/// The number of epochs that a restore skips. The old cluster kept issuing epochs after the backup, and consumers
+/// remember the highest epoch they saw, so new epochs must be higher. The value exceeds the claims that one partition
+/// makes in years, and allows two million restores before epochs reach 2^53.
 pub const RESTORED_EPOCHS_SKIPPED: u64 = 1 << 32;
 
-/// One client out of a backup, offline.
+/// An offline client from a backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RestoredClient {
     client_id: ClientId,
     record: Record,
-    /// The will that its record says is due.
+    /// The client's scheduled will, if its record has one.
     will: Option<Box<Will>>,
 }
 
 impl PartitionState {
-    /// The clients as another cluster takes them over, in real time, and the last epoch given out. Whoever was online is lost with its
-    /// node, at the time of the backup, with all that this entails.
+    /// Converts the state for a restore. Returns the last issued epoch and the clients, with their times in real
+    /// (wall-clock) time. Online clients are disconnected as if their node had failed at the time of the backup, which
+    /// also schedules their wills.
     pub fn into_restored(mut self) -> (Epoch, impl Iterator<Item = RestoredClient>) {
         let online = self.records.values().filter(|record| record.online());
         let nodes: BTreeSet<NodeId> = online.map(|record| record.owner.node).collect();
@@ -35,7 +36,7 @@ impl PartitionState {
         let clients = records.into_all().map(move |(client_id, mut record)| {
             let waiting = record.will_due().and_then(|due| wills.take(due, record.epoch));
             record.session = Epoch(0);
-            // The new cluster's time begins with what clocks say.
+            // The new cluster's time starts from wall-clock time.
             if let Presence::Offline { at, will_due, .. } = &mut record.presence {
                 *at = real_time.at(*at);
                 *will_due = will_due.map(|due| real_time.at(due));
@@ -45,14 +46,14 @@ impl PartitionState {
         (last_epoch, clients)
     }
 
-    /// Whether no client was ever here.
+    /// Returns true if this partition has never had a client.
     #[must_use]
     pub fn is_untouched(&self) -> bool {
         self.last_epoch == Epoch(0) && self.records.is_empty()
     }
 
-    /// Takes over clients, and epochs after `last_epoch`. Nothing of it enters the feed: nobody comes or goes by it. A
-    /// client that is online, which no backup has, is left out.
+    /// Inserts the clients and advances the epoch counter past `last_epoch`. Appends nothing to the feed, because no
+    /// client connects or disconnects. Skips online records, which a valid backup does not contain.
     pub fn restore(&mut self, last_epoch: Epoch, clients: Vec<RestoredClient>) {
         let ahead = Epoch(last_epoch.0.saturating_add(RESTORED_EPOCHS_SKIPPED));
         self.last_epoch = self.last_epoch.max(ahead);

@@ -1,20 +1,19 @@
-//! Wills that wait for their time after a connection's end. Each is known by its due time and the epoch that owes it,
-//! so that it fires once.
+//! Schedules the wills of disconnected clients. Each will is keyed by its due time and its connection's epoch, so that
+//! it fires only once.
 //!
-//! What does not belong here: when an ending owes a will (that is `ending.rs`), and how a will is published.
+//! `ending.rs` decides whether a disconnect triggers the will.
 
 use crate::{PartitionState, Transition, record::Presence, split_will_owner};
 use rollcall_types::{ClientId, ClusterTime, Epoch, Owner, Will};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The wills waiting, the next due first. At most one for each client, so their number is bounded by the records.
+/// The scheduled wills, ordered by due time. Each client has at most one, so the number of records bounds their number.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct WaitingWills {
     pub(crate) by_due: BTreeMap<(ClusterTime, Epoch), WaitingWill>,
 }
 
-/// One will that waits.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct WaitingWill {
     pub(crate) client_id: ClientId,
@@ -23,40 +22,37 @@ pub(crate) struct WaitingWill {
 }
 
 impl WaitingWills {
-    /// Lets a will wait until `due`.
     pub(crate) fn wait(&mut self, due: ClusterTime, epoch: Epoch, will: WaitingWill) {
         self.by_due.insert((due, epoch), will);
     }
 
-    /// Takes a will out before its time: it is cancelled, or its session ended.
+    /// Removes a will before it is due, because it was cancelled or its session ended.
     pub(crate) fn take(&mut self, due: ClusterTime, epoch: Epoch) -> Option<WaitingWill> {
         self.by_due.remove(&(due, epoch))
     }
 
-    /// Takes out the next one due at `now`.
+    /// Removes and returns the earliest will that is due at `now`.
     pub(crate) fn take_due(&mut self, now: ClusterTime) -> Option<(Epoch, WaitingWill)> {
         let first = self.by_due.first_entry().filter(|entry| entry.key().0 <= now)?;
         let ((_, epoch), will) = first.remove_entry();
         Some((epoch, will))
     }
 
-    /// When the next will is due.
     pub(crate) fn next_due(&self) -> Option<ClusterTime> {
         self.by_due.first_key_value().map(|((due, _), _)| *due)
     }
 }
 
-/// A will that a client still owes.
+/// A client's will that has not been published or cancelled yet.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OwedWill {
-    /// The will.
     pub will: Will,
-    /// When it is due, once the connection is over; `None` while it lasts.
+    /// When the will is due; `None` while the client is connected.
     pub due: Option<ClusterTime>,
 }
 
 impl PartitionState {
-    /// The will that stands behind the client's connection, or waits since its end.
+    /// Returns the will of the client's connection, or the will that is scheduled after its disconnect.
     #[must_use]
     pub fn will_of(&self, client_id: &str) -> Option<OwedWill> {
         let record = self.record(client_id)?;
@@ -69,7 +65,7 @@ impl PartitionState {
         Some(OwedWill { will: as_given(&waiting.will), due: Some(due) })
     }
 
-    /// Moves wills whose time has come to the feed, the first due first, at most `limit`.
+    /// Moves up to `limit` due wills to the feed, earliest first.
     pub(crate) fn fire_wills(&mut self, limit: u32) {
         for _ in 0..limit {
             let Some((epoch, waiting)) = self.wills.take_due(self.timeline.time) else { break };

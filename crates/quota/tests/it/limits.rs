@@ -76,7 +76,7 @@ fn a_limit_says_in_a_sentence_what_is_wrong_with_it() {
     assert_eq!(sentence, "payload_bytes_max (2000000) must not exceed packet_bytes_max (1048576)");
     let limits = Limits { client_id_bytes_max: 65_536, ..Limits::default() };
     let sentence = limits.validate().unwrap_err().to_string();
-    assert_eq!(sentence, "client_id_bytes_max must be at most 65535, it is 65536");
+    assert_eq!(sentence, "client_id_bytes_max must be at most 65535, but is 65536");
 }
 
 #[test]

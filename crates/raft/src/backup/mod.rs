@@ -1,4 +1,5 @@
-//! Whole states: read for a backup, restored from one, or read from the disk of a stopped node.
+//! Reads the full state of a Raft group for a backup, restores it from a backup, or reads it from the disk of a stopped
+//! node.
 
 pub(crate) mod offline_replica;
 pub(crate) mod restore;

@@ -1,5 +1,4 @@
-//! What the disk of a node that does not run says of a partition: its newest snapshot, and the log applied to it. What
-//! does not belong here: a running group (`group`), and what is done with the state.
+//! Rebuilds a partition's state from the disk of a stopped node: loads the newest snapshot and applies the log to it.
 
 use crate::{
     Replica, Stores,
@@ -10,13 +9,9 @@ use crate::{
 use rollcall_types::{GroupId, PartitionId};
 use std::io;
 
-/// Entries read at a time.
 const BATCH: u64 = 1024;
 
-/// The state of a partition after the last entry on this disk, whether or not that is committed.
-///
-/// # Errors
-/// A sentence, when the log or the snapshot cannot be read.
+/// Returns the state of a partition after the last log entry on this disk, even if that entry is not committed.
 pub async fn recall<S: Stores>(stores: &S, partition: PartitionId) -> Result<Replica<Partition>, String> {
     let replica = Replica::new(Partition::new(partition, FEED_AT_FIRST));
     let (log, snapshots) = stores.open(GroupId::partition(partition))?;

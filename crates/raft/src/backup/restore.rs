@@ -1,8 +1,7 @@
-//! What a partition takes over from a backup: parts under numbers, applied once each and in order, and only by a
-//! partition that has nothing of its own. And how states out of a backup become such parts.
+//! Restores a partition from a backup. The backed-up state is split into numbered parts. A partition applies each part
+//! once and in order, and accepts a backup only if it has no data of its own.
 //!
-//! What does not belong here: what a client or a message of a backup is (`presence`, `retained`), and proposing the
-//! parts (`restore_client`).
+//! `restore_client` proposes the parts.
 
 use crate::{Partition, config::RESTORE_PART_BYTES, payload, replica::Replicated as _};
 use rollcall_cluster::{ClusterState, RestoreStep, RestoredItem};
@@ -11,40 +10,39 @@ use rollcall_retained::RestoredMessage;
 use rollcall_types::{BackupId, ClusterTime, Epoch};
 use serde::{Deserialize, Serialize};
 
-/// One part.
+/// A numbered chunk of a partition's backed-up state, applied in one log entry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RestorePart {
-    /// Which backup.
     pub backup: BackupId,
-    /// From 0, without a gap. The first one brings nothing: it asks whether the partition is empty.
+    /// The sequence number, counted from 0 without gaps. Part 0 carries no data and only checks that the partition is
+    /// empty.
     pub number: u32,
-    /// Nothing comes behind it.
+    /// True for the final part.
     pub last: bool,
-    /// The last epoch that the partition had given out; 0 in the first part.
+    /// The highest epoch that the backed-up partition had assigned; 0 in the first part.
     pub last_epoch: Epoch,
-    /// Some of the clients.
     pub clients: Vec<RestoredClient>,
-    /// Some of the retained messages.
+    /// The retained messages in this part.
     pub messages: Vec<RestoredMessage>,
 }
 
-/// What became of a part.
+/// The result of applying a [`RestorePart`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RestoreOutcome {
-    /// The partition is so far.
+    /// The partition accepts this backup and reports its restore progress.
     At {
-        /// Number of the part that comes next.
+        /// The number of the part that the partition expects next.
         next: u32,
-        /// Nothing comes any more.
+        /// True once the final part is applied.
         done: bool,
     },
-    /// The partition has, or had, clients or messages of its own.
+    /// The partition has, or once had, its own clients or retained messages.
     NotEmpty,
-    /// It has taken over another backup, or a part of one.
+    /// The partition has already restored all or part of a different backup.
     OtherBackup,
 }
 
-/// How far a partition is with a backup.
+/// A partition's progress in restoring a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartitionRestore {
     backup: BackupId,
@@ -53,7 +51,7 @@ pub struct PartitionRestore {
 }
 
 impl RestorePart {
-    /// The first part, which only asks.
+    /// Returns part 0, which carries no data and only checks that the partition is empty.
     #[must_use]
     pub fn first(backup: BackupId) -> Self {
         let (clients, messages) = (Vec::new(), Vec::new());
@@ -62,14 +60,14 @@ impl RestorePart {
 }
 
 impl PartitionRestore {
-    /// Changes with each part that is applied.
+    /// Returns the number of the next expected part, which increases with each applied part.
     pub(crate) fn next(&self) -> u32 {
         self.next
     }
 }
 
 impl Partition {
-    /// Applies the next part; one that was applied, or that comes too early, changes nothing.
+    /// Applies a part if it is the next one expected. A duplicate or out-of-order part changes nothing.
     pub(crate) fn restore(&mut self, at: ClusterTime, part: RestorePart) -> RestoreOutcome {
         let is_empty = self.presence.is_untouched() && self.retained.is_empty();
         let mut progress = match self.restored {
@@ -91,10 +89,8 @@ impl Partition {
     }
 }
 
-/// The state of a partition out of a backup, as parts from the first to the last; and the cluster time it had.
-///
-/// # Errors
-/// A sentence when the bytes are no state.
+/// Splits a partition's backed-up state into ordered parts, and returns them with the cluster time of that state. Fails
+/// if `state` cannot be decoded.
 pub fn partition_parts(
     backup: BackupId,
     state: &[u8],
@@ -135,10 +131,8 @@ enum Item {
     Message(RestoredMessage),
 }
 
-/// The accounts out of a backup, as steps in order; and the cluster time it had.
-///
-/// # Errors
-/// A sentence when the bytes are no state.
+/// Splits the users in the cluster group's backed-up state into ordered restore steps, and returns them with the
+/// cluster time of that state. Fails if `state` cannot be decoded.
 pub fn account_steps(
     backup: BackupId,
     state: &[u8],

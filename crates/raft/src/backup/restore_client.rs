@@ -1,5 +1,5 @@
-//! Parts of a backup on their way into a partition's log, from any node: proposed at the partition's leader, each until
-//! it is known what became of it. Numbers make that safe.
+//! Proposes the parts of a backup to a partition's leader from any node. Each part is retried until its outcome is
+//! known, which is safe because parts are numbered.
 
 use crate::{
     backup::restore::{RestoreOutcome, RestorePart},
@@ -19,23 +19,22 @@ use serde::{Deserialize, Serialize};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// A part with what comes before it in the same log entry.
+/// A restore part, with the cluster time and the fences that the same log entry applies before it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RestoreProposal {
-    /// Cluster time goes on from here at least: that of the backup.
+    /// The backup's cluster time. The log entry's time is never earlier than this.
     pub at_least: ClusterTime,
-    /// Who is over: nobody of them brings anything any more.
+    /// The incarnations to fence, so that the partition rejects any further operations from them.
     pub fences: Vec<(NodeId, Incarnation)>,
-    /// The part.
     pub part: RestorePart,
 }
 
-/// No quorum in time: whether the part was applied is unknown. Proposing it again is safe.
+/// No quorum responded in time, so the part may or may not have been applied. Proposing it again is safe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the partition did not answer in time")]
+#[error("the partition did not respond in time")]
 pub struct RestoreUnavailable;
 
-/// Proposes parts.
+/// Proposes the parts of a backup to the partition leaders.
 pub struct RestoreClient {
     groups: Arc<Groups>,
 }
@@ -51,10 +50,7 @@ impl RestoreClient {
         RestoreClient { groups }
     }
 
-    /// Proposes a part until it is known what became of it.
-    ///
-    /// # Errors
-    /// When the deadline passes.
+    /// Proposes a part, and retries until its outcome is known or the deadline passes.
     pub async fn part(
         &self,
         partition: PartitionId,
@@ -119,9 +115,9 @@ impl RestoreClient {
         }
     }
 
-    /// Answers a peer's proposal, which is never passed on.
+    /// Handles a restore proposal from a peer. The proposal is never forwarded to a third node.
     pub(crate) async fn answer_peer(&self, group: u32, request: &ProposeRequest) -> Result<ProposeReply, String> {
-        let partition = GroupId(group).as_partition().ok_or("the cluster group takes its steps another way")?;
+        let partition = GroupId(group).as_partition().ok_or("a restore part can be proposed only to a partition")?;
         let proposal = payload::decode_up_to(COMMAND_VERSION_OF_RESTORE, &request.command);
         let answer = match self.propose_here(partition, proposal.map_err(|e| e.to_string())?).await {
             Tried::Outcome(outcome) => {

@@ -1,5 +1,5 @@
-//! The sessions of an inbox group as a backup holds them: numbered parts, first with the sessions, then with each message
-//! and those who wait for it. So a message takes its room once, in the file and in the restored group.
+//! Encodes an inbox group's sessions as the numbered parts of a backup. The sessions come first, then each message with
+//! its recipients, so that a message is stored only once, both in the file and in the restored group.
 
 use crate::{
     config::RESTORE_PART_BYTES,
@@ -12,32 +12,32 @@ use rollcall_types::{ClientId, ClusterTime, Message};
 use serde::Serialize;
 use std::{collections::VecDeque, sync::Arc};
 
-/// Sessions, or places of one inbox, that are read from the state at once.
+/// The number of sessions, or of queued messages of one inbox, that one read of the state returns.
 const PAGE: u32 = 1024;
-/// The session expiry that never runs out (MQTT 5.0, 3.1.2.11.2).
+/// The session expiry interval that means "never expires" (MQTT 5.0, 3.1.2.11.2).
 const NEVER_S: u32 = u32::MAX;
 
-/// One message in one inbox.
+/// A message that is queued in one inbox.
 struct Queued {
-    /// How often the inbox has gone back in the log before this one, as it may after an import.
+    /// How many times the log positions in this inbox decreased before this message. They can decrease after an import.
     round: u32,
     place: Place,
     expires_in_s: Option<u32>,
     to: Arc<RestoredDelivery>,
 }
 
-/// What is still to be written of one group. It holds no payloads.
+/// The sessions and messages of one inbox group that remain to be written to the backup. Holds no message payloads.
 pub(crate) struct SessionParts {
-    /// Real time, from which expiries count.
+    /// The wall-clock time from which the remaining expiry intervals are measured.
     at: ClusterTime,
     number: u64,
     sessions: VecDeque<RestoredSession>,
-    /// In an order that keeps the order of every inbox.
+    /// Sorted in a way that preserves the message order of every inbox.
     queued: VecDeque<Queued>,
 }
 
 impl SessionParts {
-    /// Of a state whose last entry was made at this real time.
+    /// Collects the sessions and queued messages of `state`. `at` is the wall-clock time of its last log entry.
     pub(crate) fn of(state: &InboxState, at: ClusterTime) -> Self {
         let mut parts = SessionParts { at, number: 0, sessions: VecDeque::new(), queued: VecDeque::new() };
         let mut after = None;
@@ -47,7 +47,8 @@ impl SessionParts {
             after = Some(last.client_id.clone());
             sessions.into_iter().for_each(|session| parts.add(state, session));
         }
-        // A restore parks the shared messages of a session that is not there.
+        // Parked messages are written under an unused client id, because a restore parks the shared messages of a
+        // missing session.
         let mut names = (0_u64..).filter_map(|number| ClientId::new(&format!("parked-{number}")).ok());
         if let Some(absent) = names.find(|name| state.epoch_of(name).is_none()) {
             for backlog in state.shared_backlogs().into_iter().filter(|backlog| backlog.has_parked) {
@@ -61,7 +62,7 @@ impl SessionParts {
     fn add(&mut self, state: &InboxState, session: SessionView) {
         let SessionView { client_id, username, identity, epoch, node, expiry_s, subscriptions, .. } = session;
         self.add_messages(state, Reader::Client(client_id.clone()), &client_id);
-        // A connection counts as lost now.
+        // A connected client is treated as if it had disconnected now.
         let expires_in_ms = session.expires_in_ms.unwrap_or(u64::from(expiry_s) * 1000);
         self.sessions.push_back(RestoredSession {
             client_id,
@@ -81,7 +82,7 @@ impl SessionParts {
         while more && let Some(page) = state.read(&ask, state.time()) {
             (ask.from, more) = (page.next, page.more);
             for Item { message, qos, retain, subscription_ids, shared, expires_in_ms, .. } in page.items {
-                // Without one the client has the message, and only PUBREL is owed.
+                // An item without a message only needs a PUBREL: the client already has the message.
                 let Some(place) = message else { continue };
                 let to = RestoredDelivery { client_id: client_id.clone(), qos, retain, subscription_ids, shared };
                 let before = self.queued.back().filter(|before| before.to.client_id == *client_id);
@@ -98,12 +99,14 @@ impl SessionParts {
         self.sessions.is_empty() && self.queued.is_empty()
     }
 
-    /// The places of the messages that are written next, once for each inbox.
+    /// Returns the log positions of the remaining messages in write order. A position appears once per inbox that holds
+    /// it.
     pub(crate) fn places(&self) -> impl Iterator<Item = Place> {
         self.queued.iter().map(|queued| queued.place)
     }
 
-    /// The next part. It ends before a message that is not at hand, and leaves out one that nobody needs any more.
+    /// Encodes the next part. The part ends before the first message that is not loaded, and skips messages that no
+    /// inbox needs any more.
     pub(crate) fn next(&mut self, message_at: impl Fn(Place) -> AtHand) -> Result<Vec<u8>, PayloadError> {
         let mut part = Restore { number: self.number, sessions: Vec::new(), messages: Vec::new() };
         let (mut bytes, mut last) = (0, None);
@@ -113,7 +116,8 @@ impl SessionParts {
             bytes += size(&session)?;
             part.sessions.push(session);
         }
-        // A full part may still name as many recipients again, lest a large message be written for each of them.
+        // Recipients have their own byte budget on top of a full part, so that a large message is not written again for
+        // each recipient.
         let mut bytes_of_recipients = 0;
         while bytes_of_recipients < RESTORE_PART_BYTES
             && let Some(queued) = self.queued.front()
@@ -145,18 +149,16 @@ impl SessionParts {
     }
 }
 
-/// Whether a message has been read from the log.
+/// The result of looking up a message among the log entries loaded so far.
 pub(crate) enum AtHand {
     Yes(Arc<Message>),
     No,
-    /// All its sessions have finished it since the state was read.
+    /// No session needs the message any more. This happened after the state was read.
     Finished,
 }
 
-/// A part out of a backup, as it is restored at this real time: without what has expired since.
-///
-/// # Errors
-/// A sentence when the bytes are no part.
+/// Decodes a sessions part of a backup and drops the sessions and messages that have expired by the wall-clock time
+/// `now`.
 pub fn sessions_part(bytes: &[u8], now: ClusterTime) -> Result<Restore, String> {
     let (at, mut part): (ClusterTime, Restore) =
         payload::decode_up_to(INBOX_FORMAT_VERSION, bytes).map_err(|error| error.to_string())?;

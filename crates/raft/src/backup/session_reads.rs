@@ -1,5 +1,5 @@
-//! Reads an inbox group for a backup, from any node: its state at one read point, then the messages that the state names,
-//! a few log entries at a time.
+//! Reads an inbox group for a backup, from any node. It first reads the group's state at a read point, then loads the
+//! messages that the state refers to, a few log entries at a time.
 
 use crate::{
     backup::{
@@ -22,31 +22,30 @@ use rollcall_types::{GroupId, InboxGroup, LogIndex};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// So many queued messages are looked ahead for the entries to read.
+/// The maximum number of queued messages that are scanned to choose the log entries to load next.
 const AHEAD_MAX: usize = 65_536;
 
-/// One inbox group on its way into a backup.
+/// Reads the sessions of one inbox group as the parts of a backup.
 pub struct SessionReads {
     groups: Arc<Groups>,
     group: InboxGroup,
-    /// Where the state was read.
+    /// The log index at which the state was read.
     index: LogIndex,
     parts: SessionParts,
     excerpts: BTreeMap<LogIndex, Excerpt>,
 }
 
 impl SessionReads {
-    /// Reads the state at a position that covers everything acknowledged before this call.
-    ///
-    /// # Errors
-    /// When no quorum confirms that in time.
+    /// Reads the group's state at a position that includes every write acknowledged before this call. Fails if no
+    /// quorum confirms that position in time.
     pub async fn begin(
         groups: &Arc<Groups>,
         states: &StateReads,
         log: &dyn InboxLog,
         group: InboxGroup,
     ) -> Result<Self, StatusError> {
-        // Expiries count from the time of the last entry, which in an idle group is long ago. This one changes nothing else.
+        // Expiry is measured from the time of the last log entry, which can be old in an idle group. This no-op entry
+        // advances that time.
         log.housekeep(group, Housekeeping::Expire(0)).await.map_err(|_| StatusError::NoQuorum)?;
         let at = groups.cluster().replica.real_now();
         let (point, _) =
@@ -57,16 +56,13 @@ impl SessionReads {
         Ok(SessionReads { groups: Arc::clone(groups), group, index, parts, excerpts: BTreeMap::new() })
     }
 
-    /// The group that is read.
     #[must_use]
     pub fn group(&self) -> InboxGroup {
         self.group
     }
 
-    /// The next part; `None` behind the last.
-    ///
-    /// # Errors
-    /// When no replica gives its messages in time.
+    /// Returns the next encoded part, or `None` after the last one. Fails if no replica provides the part's messages in
+    /// time.
     pub async fn next(&mut self, within: Duration) -> Result<Option<Vec<u8>>, StatusError> {
         if self.parts.is_done() {
             return Ok(None);
@@ -86,7 +82,7 @@ impl SessionReads {
         self.parts.next(message_at).map(Some).map_err(|_| StatusError::NotReady)
     }
 
-    /// Asks as a replica does that has got a snapshot.
+    /// Loads the next messages with the same pull request that a replica sends after it receives a snapshot.
     async fn next_excerpts(&self) -> Option<BTreeMap<LogIndex, Excerpt>> {
         let mut entries: Vec<_> = self.parts.places().take(AHEAD_MAX).map(|place| place.index).collect();
         entries.dedup();

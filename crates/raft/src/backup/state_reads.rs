@@ -1,7 +1,5 @@
-//! The whole state of a group, at a read point: from the replica here, or sent by a node that has one. It goes the way
-//! of snapshots, on a connection of its own, since it may be large.
-//!
-//! What does not belong here: what becomes of the states.
+//! Reads the full state of a Raft group at a read point, from the local replica or from a peer that has one. A state
+//! can be large, so a peer sends it like a snapshot, on a separate connection.
 
 use crate::{
     config::{READ_TRY, RETRY_PAUSE, STATE_WITHIN, STATES_AT_ONCE_MAX},
@@ -33,21 +31,22 @@ use tokio::{
     time::Instant,
 };
 
-/// The first byte of the head of a state that is sent: that of a Raft snapshot begins with its version, which is above.
+/// The first header byte of a state transfer. A Raft snapshot header starts with its format version, which is always
+/// greater.
 const STATE_HEAD: u8 = 0;
 
-/// A state, encoded as in a snapshot, and where the log stood.
+/// The applied log index of a group, and its state in snapshot encoding.
 type State = (LogIndex, Bytes);
 
-/// Says what is sent.
+/// The header of a state transfer.
 #[derive(Serialize, Deserialize)]
 struct StateHead {
-    /// The asker's number of the question.
+    /// The id that the requesting node gave to its request.
     ticket: u64,
     index: LogIndex,
 }
 
-/// Reads whole states.
+/// Reads the full states of Raft groups.
 pub struct StateReads {
     groups: Arc<Groups>,
     points: Arc<ReadPoints>,
@@ -69,10 +68,8 @@ impl StateReads {
         }
     }
 
-    /// The state of a group at a position that covers everything acknowledged before this call.
-    ///
-    /// # Errors
-    /// When no quorum confirms that in time, or no node with a replica sends it.
+    /// Returns a group's state at a position that includes every write acknowledged before this call. Fails if no
+    /// quorum confirms that position in time, or if no replica sends the state.
     pub async fn state_of(&self, group: GroupId) -> Result<State, StatusError> {
         let Some(partition) = group.as_partition() else { return self.cluster_state().await };
         if self.groups.answering_replica_of(partition).is_some() {
@@ -81,7 +78,7 @@ impl StateReads {
         self.state_there(group).await
     }
 
-    /// The state of an inbox group at a read point that the caller has, or behind it.
+    /// Returns an inbox group's state at or after the given read point.
     pub(crate) async fn inboxes_at(&self, group: InboxGroup, point: LogIndex) -> Result<State, StatusError> {
         let state = match self.groups.answering_inbox_replica(group) {
             Some(hosted) if reaches(hosted.replica(), point, Instant::now() + READ_TRY).await => {
@@ -116,14 +113,15 @@ impl StateReads {
         let request = Bytes::copy_from_slice(&ticket.to_le_bytes());
         let answer = self.groups.mesh().call(to, Kind::State as u32, group.0, 0, request, STATE_WITHIN).await;
         self.awaited.lock().remove(&ticket);
-        // It has come before the answer, or it does not come.
+        // The peer responds only after the transfer, so the state has either arrived by now or will never arrive.
         answer.ok()?;
         state.await.ok()
     }
 
-    /// Sends the state of the replica here to a peer that asks for it, and answers once it has it.
+    /// Sends the local replica's state to the requesting peer, and responds once the peer has received it.
     pub(crate) async fn answer_peer(&self, from: NodeId, group: u32, request: &[u8]) -> Result<Bytes, String> {
-        let ticket = u64::from_le_bytes(request.try_into().map_err(|_| "a question for a state is a number")?);
+        let ticket =
+            u64::from_le_bytes(request.try_into().map_err(|_| "invalid state request: expected an 8-byte request id")?);
         let group = GroupId(group);
         let (index, state) = self.state_here(group).await.map_err(|e| e.to_string())?;
         let head = payload::encode_as(STATE_HEAD, &StateHead { ticket, index }).map_err(|e| e.to_string())?;
@@ -131,13 +129,15 @@ impl StateReads {
         sent.map(|_| Bytes::new()).map_err(|e| e.to_string())
     }
 
-    /// Takes what a peer sent as a snapshot, if it is a state that was asked for.
+    /// Delivers an incoming snapshot transfer to the pending state request. Returns `None` if the transfer is a Raft
+    /// snapshot.
     pub(crate) fn take(&self, head: &[u8], data: Bytes) -> Option<Result<Bytes, String>> {
         let (&STATE_HEAD, body) = head.split_first()? else { return None };
         let taken = || {
             let StateHead { ticket, index } = payload::decode_body(body).map_err(|e| e.to_string())?;
-            let awaited = self.awaited.lock().remove(&ticket).ok_or("nobody waits for this state any more")?;
-            awaited.send((index, data)).map_err(|_| "nobody waits for this state any more")?;
+            let awaited =
+                self.awaited.lock().remove(&ticket).ok_or("the request for this state is no longer pending")?;
+            awaited.send((index, data)).map_err(|_| "the request for this state is no longer pending")?;
             Ok(Bytes::new())
         };
         Some(taken())
@@ -145,7 +145,7 @@ impl StateReads {
 
     async fn state_here(&self, group: GroupId) -> Result<State, StatusError> {
         if let Some(hosted) = group.as_inboxes().and_then(|group| self.groups.answering_inbox_replica(group)) {
-            // The asker holds it against its own read point.
+            // The requesting node checks the returned index against its own read point.
             return self.encoded(Arc::clone(hosted.replica()), LogIndex(0)).await;
         }
         let partition = group.as_partition().ok_or(StatusError::NoQuorum)?;
@@ -160,10 +160,8 @@ impl StateReads {
         self.encoded(Arc::clone(&self.groups.cluster().replica), point).await
     }
 
-    /// Waits until the cluster group's replica here has everything that was acknowledged before this call.
-    ///
-    /// # Errors
-    /// When no quorum confirms that in time.
+    /// Waits until the local replica of the cluster group has applied every write acknowledged before this call. Fails
+    /// if no quorum confirms the read point in time.
     pub async fn catch_up_with_cluster(&self) -> Result<LogIndex, StatusError> {
         let until = Instant::now() + self.groups.config().status_deadline;
         let point = loop {
@@ -179,11 +177,12 @@ impl StateReads {
         if reached { Ok(point) } else { Err(StatusError::NoQuorum) }
     }
 
-    /// A read point of the cluster group, from its leader.
+    /// Requests a read point from the cluster group's leader.
     async fn cluster_point(&self) -> Option<LogIndex> {
         let to = self.groups.whom_to_ask(GroupId::CLUSTER)?;
         let handle = &self.groups.cluster().handle;
-        // Read after the question came; only a voter's own vote is part of the proof.
+        // The saved term must be read after the request arrived. Only a voter's term counts towards the quorum
+        // confirmation.
         let asks = [Ask { group: GroupId::CLUSTER, saved_term: handle.votes().then(|| handle.saved_term()) }];
         let answers = if to == self.groups.me() {
             self.points.answer(to, &asks, READ_TRY).await
@@ -198,7 +197,7 @@ impl StateReads {
         }
     }
 
-    /// What the replica shows now, which is at the point or behind it.
+    /// Encodes the replica's current state. Fails if the replica has not applied the log up to `point`.
     async fn encoded<S: Replicated>(&self, replica: Arc<Replica<S>>, point: LogIndex) -> Result<State, StatusError> {
         let _room = self.room.acquire().await.map_err(|_| StatusError::NotReady)?;
         let encoded = beside(move || {
@@ -206,7 +205,7 @@ impl StateReads {
             Some((applied.index(), Bytes::from(applied.state.encode().ok()?)))
         });
         let (index, state) = encoded.await.ok().flatten().ok_or(StatusError::NotReady)?;
-        // Closed and opened again in between: it stands where its snapshot does.
+        // If the replica was closed and reopened in the meantime, it is back at the index of its snapshot.
         if index < point { Err(StatusError::NoQuorum) } else { Ok((index, state)) }
     }
 }

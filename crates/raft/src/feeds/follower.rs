@@ -1,5 +1,5 @@
-//! Follows every partition's feed from a cursor of this node's own: from the replica here where there is one, else
-//! from a peer that has one. The one way to learn of displaced and kicked epochs and of due wills.
+//! Follows the feed of every partition with a cursor local to this node. It reads from the local replica, or from a
+//! peer if there is none. Feeds are how a node reliably learns of takeovers, kicks and wills that are due.
 
 use crate::{
     config::{FEED_ENTRIES_PER_REPLY, FEED_WAIT, RETRY_PAUSE},
@@ -15,46 +15,49 @@ use rollcall_types::{FeedPosition, GroupId, LogIndex, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-/// Receives what feed followers read.
+/// Receives the entries that the feed followers read.
 pub trait FeedSink: Send + Sync + 'static {
-    /// Entries in the order of the log. Never blocks.
+    /// Receives new entries in log order. Must not block.
     fn entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]);
-    /// Entries up to this place are lost to this reader: look at the state afresh. What is still kept follows.
+    /// Reports that this reader missed entries up to `until` and must read the state again. Delivery resumes with the
+    /// entries that the feed still holds.
     fn gap(&self, partition: PartitionId, until: FeedPosition);
-    /// Entries that come behind this place are delivered, and none that came before. Never blocks.
+    /// Reports the start position: only entries after it are delivered. Must not block.
     fn began(&self, _partition: PartitionId, _at: FeedPosition) {}
-    /// All entries up to this place were delivered, or came before it all began, or are in a gap. Never blocks.
+    /// Reports that every entry up to this position was delivered, precedes the start position, or was lost in a gap.
+    /// Must not block.
     fn through(&self, _partition: PartitionId, _position: FeedPosition) {}
 }
 
-/// What a read of the feed brought.
+/// The result of one read of a feed.
 #[derive(Debug)]
 pub struct FeedRead {
-    /// Entries behind the cursor, in order.
+    /// The entries after the cursor, in order.
     pub entries: Vec<Arc<FeedEntry>>,
-    /// Entries between the cursor and `last` are no longer kept; those behind it are.
+    /// True if the feed has already dropped the entries between the cursor and `last`. It still holds the entries after
+    /// `last`.
     pub gap: bool,
-    /// The cursor to go on from: everything up to here is among the entries, or before the cursor, or in the gap.
+    /// The cursor for the next read. Every entry up to it is in `entries`, precedes the old cursor, or was lost in the
+    /// gap.
     pub last: FeedPosition,
 }
 
-/// Reads what a partition's feed has behind the cursor, from the replica here or from a peer that has one; waits for it,
-/// within a bound. `None` when nobody could answer: try again after a pause.
+/// Reads a partition's feed after the cursor, from the local replica or a peer, and waits a limited time for new
+/// entries. Returns `None` if no replica responded; the caller should retry after a delay.
 pub async fn read_feed(groups: &Groups, partition: PartitionId, after: FeedPosition) -> Option<FeedRead> {
     read(groups, partition, Some(after), FOLLOWING).await
 }
 
-/// How much is read at once, and how long the first entry is waited for.
+/// The maximum number of entries in one feed read, and the maximum wait for the first entry.
 #[derive(Clone, Copy)]
 pub(crate) struct Patience {
     pub(crate) entries: usize,
     pub(crate) wait: Duration,
 }
 
-/// That of the followers.
 const FOLLOWING: Patience = Patience { entries: FEED_ENTRIES_PER_REPLY, wait: FEED_WAIT };
 
-/// Follows one partition until stopped.
+/// Delivers one partition's feed to `sink` until `stop` is cancelled.
 pub(crate) async fn follow(
     groups: Arc<Groups>,
     partition: PartitionId,
@@ -86,13 +89,14 @@ pub(crate) async fn follow(
     }
 }
 
-/// The cursor after a failed read: the same, unless a mutant moves it.
+/// Returns the cursor to use after a failed read. It is unchanged unless a mutant (a bug injected by tests) is enabled.
 fn mutated(cursor: FeedPosition) -> FeedPosition {
     let slip = i64::from(Mutant::FeedSkipsOnRetry.is_on()) - i64::from(Mutant::FeedReadTwice.is_on());
     FeedPosition { index: LogIndex(cursor.index.0.saturating_add_signed(slip)), ..cursor }
 }
 
-/// The entries after the cursor; waits for the first, within a bound. Without a cursor: where the feed ends now.
+/// Reads the entries after the cursor, and waits a limited time for the first one. Without a cursor, returns the
+/// current end of the feed.
 pub(crate) async fn read(
     groups: &Groups,
     partition: PartitionId,
@@ -152,9 +156,9 @@ async fn read_here(
     }
 }
 
-/// `applied` is the index of the last entry applied to the state.
+/// Reads the feed in `state` without waiting. `applied` is the index of the last log entry applied to `state`.
 fn look(state: &PartitionState, applied: LogIndex, cursor: Option<FeedPosition>, limit: usize) -> FeedRead {
-    // Whatever comes later stands behind this.
+    // Every future feed entry has a position after `end`.
     let end = state.feed().last_position().unwrap_or_default().max(FeedPosition::behind(applied));
     let Some(cursor) = cursor else { return FeedRead { entries: Vec::new(), gap: false, last: end } };
     match state.feed().after(Some(cursor), limit) {
@@ -162,17 +166,17 @@ fn look(state: &PartitionState, applied: LogIndex, cursor: Option<FeedPosition>,
             let entries: Vec<_> = entries.iter().map(|entry| entry.in_real_time(state.real_time())).collect();
             let last = match entries.last() {
                 Some(last) if entries.len() >= limit => last.position,
-                // A cursor of a replica that is further stays where it is.
+                // Do not move back a cursor that came from a replica that is ahead of this one.
                 _ => end.max(cursor),
             };
             FeedRead { entries, gap: false, last }
         }
-        // What is still kept is delivered: it begins right behind what fell out last.
+        // The cursor moves to the last dropped entry, so that the next read returns the entries that remain.
         Err(gap) => FeedRead { entries: Vec::new(), gap: true, last: gap.last_dropped },
     }
 }
 
-/// Answers a peer's read of a feed that has a replica here.
+/// Serves a peer's feed read from the local replica.
 pub(crate) async fn answer_peer(
     groups: &Groups,
     partition: PartitionId,
@@ -186,7 +190,7 @@ pub(crate) async fn answer_peer(
     };
     let read = read_here(groups, partition, cursor, patience)
         .await
-        .ok_or_else(|| format!("partition {partition} has no replica here"))?;
+        .ok_or_else(|| format!("partition {partition} has no replica on this node"))?;
     let entries = read
         .entries
         .iter()
@@ -196,7 +200,8 @@ pub(crate) async fn answer_peer(
     Ok(ReadFeedReply { entries, gap: read.gap, last_index: read.last.index.0, last_ordinal: read.last.ordinal })
 }
 
-/// An entry for a reader that reads up to this format version; one that says nothing reads version 1.
+/// Encodes an entry for a reader that supports format versions up to `reads_up_to`. A reader that reports no version
+/// gets version 1.
 pub(crate) fn encode_entry(entry: &FeedEntry, reads_up_to: u32) -> Result<Vec<u8>, PayloadError> {
     if reads_up_to < u32::from(FEED_FORMAT_VERSION) {
         return payload::encode(&FeedEntryV1::from(entry));
@@ -204,7 +209,6 @@ pub(crate) fn encode_entry(entry: &FeedEntry, reads_up_to: u32) -> Result<Vec<u8
     payload::encode_as(FEED_FORMAT_VERSION, entry)
 }
 
-/// The reverse of [`encode_entry`].
 pub(crate) fn decode_entry(bytes: &[u8]) -> Result<FeedEntry, PayloadError> {
     match payload::version(bytes, FEED_FORMAT_VERSION)? {
         (1, body) => payload::decode_body::<FeedEntryV1>(body).map(FeedEntry::from),

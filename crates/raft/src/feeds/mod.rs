@@ -1,5 +1,5 @@
-//! All feeds as readers on this node see them: from what the followers received, further back from the replica here or
-//! from a peer, and how far a quorum says they have come.
+//! Serves the feeds of all partitions to readers on this node. Recent entries come from an in-memory window, older ones
+//! from the local replica or a peer. Readers can also request the quorum-confirmed end position of each feed.
 
 pub(crate) mod follower;
 pub(crate) mod window;
@@ -31,19 +31,19 @@ use tokio_util::sync::CancellationToken;
 
 type Confirmed = Vec<Result<FeedPosition, StatusError>>;
 
-/// Implements [`PresenceFeeds`] over the groups.
+/// Implements [`PresenceFeeds`] on top of the Raft groups.
 pub struct Feeds {
     groups: Arc<Groups>,
     windows: BTreeMap<PartitionId, Mutex<FeedWindow>>,
-    /// Moves whenever there may be something to read.
+    /// A counter that changes whenever new entries may be available.
     updates: watch::Sender<u64>,
-    /// To the task that asks for a quorum's word.
+    /// Sends requests to the task that confirms feed positions with a quorum.
     asking: mpsc::Sender<oneshot::Sender<Confirmed>>,
     stop: CancellationToken,
 }
 
 impl Feeds {
-    /// The feeds, and what must run beside them.
+    /// Returns the feeds and a background task that the caller must run.
     pub(crate) fn new(
         groups: Arc<Groups>,
         reads: PresenceReads,
@@ -56,8 +56,8 @@ impl Feeds {
         (Feeds { groups, windows, updates: watch::Sender::new(0), asking, stop }, run)
     }
 
-    /// At most `limit` entries behind the cursor, of those that this node's follower has received; nobody is asked. `None`
-    /// when the cursor lies before them.
+    /// Returns up to `limit` entries after the cursor from the in-memory window, without contacting a replica. Returns
+    /// `None` if the cursor is before the start of the window.
     #[must_use]
     pub fn at_hand(&self, partition: PartitionId, cursor: FeedPosition, limit: usize) -> Option<FeedRead> {
         match self.windows.get(&partition)?.lock().after(cursor, limit) {
@@ -76,7 +76,7 @@ impl Feeds {
         self.updates.send_modify(|turn| *turn = turn.wrapping_add(1));
     }
 
-    /// One look at every partition, side by side, without waiting.
+    /// Reads all partitions once and concurrently, without waiting for new entries.
     async fn look(&self, after: &[FeedPosition], limit: usize) -> Result<FeedBatch, FeedError> {
         let each = limit.div_ceil(after.len().max(1)).max(1);
         let looks = after.iter().zip(0..).map(|(cursor, place)| self.look_at(PartitionId(place), *cursor, each));
@@ -94,7 +94,7 @@ impl Feeds {
         Ok(batch)
     }
 
-    /// `None` when nobody could be asked.
+    /// Reads one partition from its window or from a replica. Returns `None` if no replica responded.
     async fn look_at(
         &self,
         partition: PartitionId,
@@ -114,8 +114,11 @@ impl Feeds {
     }
 }
 
-/// All who wait share one round; who comes while it is under way waits for the next. A task of its own, because a stream
-/// that nobody reads stands still at any place, and must not hold up the others there.
+/// Confirms the feed positions for all waiting callers in one round. A caller that arrives during a round waits for the
+/// next.
+///
+/// This is a separate task because an event stream whose consumer stops reading can stall at any await point, and must
+/// not block the other callers.
 async fn confirm_together(
     reads: PresenceReads,
     partitions: Vec<PartitionId>,
@@ -125,13 +128,13 @@ async fn confirm_together(
         let mut waiting = vec![first];
         waiting.extend(std::iter::from_fn(|| asked.try_recv().ok()));
         let ask = |partition: &PartitionId| {
-            // A question about nobody: its answer says where the replica stood at a read point.
+            // A status query for no clients still returns the replica's applied index at a read point.
             let asking = reads.ask(*partition, Look::Statuses(Vec::new()));
             async move { asking.await.map(|seen| FeedPosition::behind(seen.index)) }
         };
         let answers: Confirmed = join_all(partitions.iter().map(ask)).await;
         for reply in waiting {
-            // Who waits no more needs no answer.
+            // The send fails only if the caller has stopped waiting.
             let _gone = reply.send(answers.clone());
         }
     }
@@ -165,7 +168,7 @@ impl PresenceFeeds for Feeds {
                 _ = timeout_at(again, updates.changed()) => {}
             }
             if !batch.unread.is_empty() && Instant::now() >= again {
-                // Who reads is to know that there is something that cannot be read.
+                // Return early, so that the reader learns that some partitions cannot be read.
                 return Ok(FeedBatch { through: cursors, ..batch });
             }
         }
@@ -205,7 +208,7 @@ impl FeedSink for Feeds {
     }
 
     fn through(&self, partition: PartitionId, position: FeedPosition) {
-        // Nobody is woken: there is nothing to read.
+        // Readers are not woken, because there are no new entries.
         self.window(partition, |window| window.reached(position));
     }
 }

@@ -1,38 +1,36 @@
-//! The newest part of one partition's feed as this node's follower received it: many readers share it, whether or not the
-//! partition has a replica here.
-//!
-//! What does not belong here: reading what came before (`feed_follower`), waiting (`feeds`).
+//! An in-memory window of the newest entries of one partition's feed. All readers on this node share it, whether or not
+//! the partition has a local replica.
 
 use rollcall_presence::FeedEntry;
 use rollcall_types::FeedPosition;
 use std::{collections::VecDeque, sync::Arc};
 
-/// Entries behind `from`, up to `through`.
+/// Holds the feed entries after `from`, up to and including `through`.
 #[derive(Debug, Default)]
 pub(crate) struct FeedWindow {
-    /// `None` until it is known where the follower stands.
+    /// `None` until the feed follower has reported its position.
     from: Option<FeedPosition>,
     entries: VecDeque<Arc<FeedEntry>>,
     through: FeedPosition,
 }
 
-/// What a window says to a reader.
+/// The result of reading from a [`FeedWindow`].
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Seen {
-    /// The next entries, and how far the reader then is.
+    /// The next entries, and the reader's new cursor.
     Entries(Vec<Arc<FeedEntry>>, FeedPosition),
-    /// The reader stands before the window.
+    /// The reader's cursor is before the start of the window.
     Before,
 }
 
 impl FeedWindow {
-    /// Nothing that came before is in the window, and what comes next may not follow on what is in it.
+    /// Empties the window, because the next entries may not directly follow the current ones.
     pub(crate) fn begin_afresh(&mut self) {
         self.from = None;
         self.entries.clear();
     }
 
-    /// The next entries, in order; of all only the newest `most` stay.
+    /// Appends entries in order, and evicts the oldest ones if the window holds more than `most`.
     pub(crate) fn push(&mut self, entries: &[Arc<FeedEntry>], most: usize) {
         self.entries.extend(entries.iter().cloned());
         while self.entries.len() > most {
@@ -45,13 +43,13 @@ impl FeedWindow {
         }
     }
 
-    /// Everything up to here is in the window, or before it.
+    /// Records that every entry up to `position` is either in the window or older than the window.
     pub(crate) fn reached(&mut self, position: FeedPosition) {
         self.from.get_or_insert(position);
         self.through = self.through.max(position);
     }
 
-    /// At most `limit` entries behind the cursor.
+    /// Returns up to `limit` entries after the cursor.
     pub(crate) fn after(&self, cursor: FeedPosition, limit: usize) -> Seen {
         if self.from.is_none_or(|from| cursor < from) {
             return Seen::Before;
@@ -60,7 +58,7 @@ impl FeedWindow {
         let entries: Vec<_> = self.entries.range(start..).take(limit).cloned().collect();
         let through = match entries.last() {
             Some(last) if start + entries.len() < self.entries.len() => last.position,
-            // A reader may be further than this node's follower.
+            // A reader may be ahead of this node's feed follower.
             _ => self.through.max(cursor),
         };
         Seen::Entries(entries, through)

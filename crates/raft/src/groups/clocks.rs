@@ -1,6 +1,7 @@
-//! The clocks of this node's groups: loaded at the start, and saved whenever one is set.
+//! Loads the clocks of this node's groups at startup, and saves them whenever one is adjusted.
 //!
-//! A saved clock stays right while it only runs, so an idle node rarely writes, and a stop needs no last write.
+//! A saved clock stays valid as long as it is not adjusted, so an idle node rarely writes and a shutdown needs no final
+//! write.
 
 use crate::{
     clock::{GroupClock, boot_time, machine_time},
@@ -24,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A loaded clock whose replica is not opened within this time is dropped: the replica has moved, and its clock would drift.
 const OPEN_TIMEOUT_MS: u64 = 600_000;
 
-/// The clocks of all groups that have a replica here.
+/// The clocks of all groups that have a replica on this node.
 pub(crate) struct Clocks {
     file: Option<ClockFile>,
     started: MachineTime,
@@ -37,7 +38,7 @@ enum Slot {
 }
 
 impl Clocks {
-    /// Continues the saved clocks. Without them, the time comes from the peers or the logs.
+    /// Resumes the saved clocks. If none are saved, each group gets its time from its peers or its log.
     pub(crate) fn load(file: Option<ClockFile>) -> Clocks {
         let saved = file.as_ref().map_or(Ok(None), read).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the file `clocks`; this node cannot tell how long it was down");
@@ -48,7 +49,7 @@ impl Clocks {
         Clocks { file, started, groups: Mutex::new(groups) }
     }
 
-    /// The clock for a replica that is being opened.
+    /// Returns the clock for a replica that is being opened.
     pub(crate) fn open(&self, group: GroupId) -> Arc<GroupClock> {
         let mut groups = self.groups.lock();
         let clock = match groups.remove(&group) {
@@ -59,7 +60,7 @@ impl Clocks {
         clock
     }
 
-    /// Keeps the file up to date. Never ends, unless there is no file.
+    /// Keeps the file up to date. Runs forever, or returns immediately if there is no file.
     pub(crate) async fn keep_saved(self: Arc<Self>) {
         let Some(file) = &self.file else { return };
         let mut saved = SavedClocks { at: self.started.clone(), readings: BTreeMap::new() };
@@ -92,7 +93,7 @@ impl Clocks {
             (reading.time > ClusterTime(0)).then_some((*group, reading))
         };
         let readings = groups.iter().filter_map(reading).collect();
-        // Taken after the readings: a delay in between must not count twice after a restart.
+        // The machine time is read after the clocks, so that a delay in between is not counted twice after a restart.
         SavedClocks { at: machine_time(), readings }
     }
 }

@@ -1,7 +1,8 @@
-//! Detects that this node cannot write, and suspends its groups for as long as that lasts.
+//! Detects when this node cannot write to disk, and suspends its groups until it can.
 //!
-//! A suspended group sends no appends, starts no election, and answers no Raft message, proposal or read. To its peers it
-//! looks cut off, so they elect another leader. The serving layer gives up the lease ([`Groups::until_write_fault`]).
+//! A suspended group sends no appends, starts no election, and responds to no Raft message, proposal or read. To its
+//! peers the node appears unreachable, so they elect another leader. The serving layer gives up the lease
+//! ([`Groups::until_write_fault`]).
 
 use crate::{
     config::DISK_CHECK_INTERVAL,
@@ -14,11 +15,11 @@ use tokio::time::Instant;
 /// Why this node cannot write.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum WriteFault {
-    /// The store failed, or a group stopped on an error. Only a new process recovers.
+    /// The store failed, or a group stopped with an error. Recovery requires a restart.
     #[error("{0}")]
     Failed(String),
-    /// One write has taken longer than this. The fault ends when that write does.
-    #[error("a write to the disk has not finished in {0:?}; the node serves again when it does")]
+    /// A write has taken longer than this duration. The fault clears when that write finishes.
+    #[error("a write to the disk has not finished in {0:?}; the node resumes serving when it finishes")]
     Stalled(Duration),
 }
 
@@ -30,8 +31,8 @@ struct StallTimer {
 }
 
 impl StallTimer {
-    /// `elapsed` is the time since the last call. Time in which the whole process was paused says nothing about the disk,
-    /// so one call counts for at most two intervals.
+    /// Returns how long `write` has been in progress, given the time `elapsed` since the last call. One call counts for
+    /// at most two check intervals, because a pause of the whole process does not indicate a slow disk.
     fn observe(&mut self, write: Option<u64>, elapsed: Duration) -> Duration {
         let is_same = write.is_some() && write == self.write;
         self.waited = if is_same { self.waited + elapsed.min(DISK_CHECK_INTERVAL * 2) } else { Duration::ZERO };
@@ -40,7 +41,7 @@ impl StallTimer {
     }
 }
 
-/// Never ends.
+/// Checks the disk periodically, and suspends or resumes the groups. Runs forever.
 pub(crate) async fn run(groups: Arc<Groups>, store: Arc<dyn StartRaft>) {
     let timeout = groups.config().disk_stall_timeout;
     let (mut timer, mut checked) = (StallTimer::default(), Instant::now());
@@ -65,7 +66,7 @@ pub(crate) async fn run(groups: Arc<Groups>, store: Arc<dyn StartRaft>) {
         if *groups.write_fault.borrow() != fault {
             match &fault {
                 Some(reason) => tracing::error!(%reason, "this node cannot write and stops serving"),
-                None => tracing::info!("the disk writes again"),
+                None => tracing::info!("disk writes have recovered"),
             }
             groups.write_fault.send_replace(fault);
         }
@@ -73,7 +74,7 @@ pub(crate) async fn run(groups: Arc<Groups>, store: Arc<dyn StartRaft>) {
 }
 
 impl Groups {
-    /// Why this node cannot write, if it cannot.
+    /// Returns the reason why this node cannot write, or `None` if it can.
     #[must_use]
     pub fn write_fault(&self) -> Option<WriteFault> {
         self.write_fault.borrow().clone()

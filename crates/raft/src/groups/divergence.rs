@@ -1,11 +1,12 @@
 //! Detects a leader that lacks entries which this node has applied.
 //!
-//! Raft rules that out, unless a majority of the replicas has lost acknowledged writes, as when their disks are rolled back. They
-//! elect a leader among themselves and write a second history. This node can neither follow it nor answer from its own.
+//! Raft prevents this unless a majority of the replicas lose acknowledged writes, for example when their disks are
+//! rolled back. That majority then elects a leader and writes a second history. This node can neither follow that
+//! leader nor serve reads from its own state.
 
 use rollcall_storage::LogId;
 
-/// Whether no log can hold both entries: terms never decrease along a log.
+/// Returns true if the two entries cannot be in the same log, given that terms never decrease along a log.
 pub(super) fn contradicts(applied: LogId, of_leader: LogId) -> bool {
     let (term, applied_term) = (of_leader.leader_id.term, applied.leader_id.term);
     (of_leader.index <= applied.index && term > applied_term)

@@ -1,8 +1,8 @@
-//! Frees the disk of replicas that have moved away, and keeps elections safe if one comes back.
+//! Erases the data of replicas that have moved to other nodes, and keeps elections safe if a replica moves back.
 //!
-//! A node that missed the move still counts the erased replica as a voter. With an empty log that replica would vote for it, and
-//! two outdated voters could form a majority. So the replica votes as if it still had its last entry, and does not campaign until
-//! its new log has reached that entry.
+//! A node that missed the move still counts the erased replica as a voter. With an empty log, the replica would vote
+//! for that node, and the two outdated voters could form a majority. The replica therefore votes as if it still had its
+//! last entry, and does not campaign until its new log has reached that entry.
 
 use crate::{
     config::READ_TRY,
@@ -27,12 +27,12 @@ pub(crate) struct Eraser {
     groups: Arc<Groups>,
     store: Arc<dyn StartRaft>,
     points: Arc<ReadPoints>,
-    /// The groups that may have data here.
+    /// The groups that may have data on this node.
     stored: Mutex<BTreeSet<GroupId>>,
 }
 
 impl Eraser {
-    /// For the groups of one kind.
+    /// Creates an eraser for the groups that `is_of_kind` accepts.
     pub(crate) fn new(
         groups: &Arc<Groups>,
         store: &Arc<dyn StartRaft>,
@@ -48,7 +48,7 @@ impl Eraser {
         self.stored.lock().insert(group);
     }
 
-    /// Erases the closed replicas that the cluster places elsewhere. Returns `false` if it must be called again.
+    /// Erases the closed replicas that are now placed on other nodes. Returns `false` if the caller must retry.
     pub(crate) async fn erase_moved(&self) -> bool {
         if self.moved().is_empty() {
             return true;
@@ -62,10 +62,10 @@ impl Eraser {
         }
         for group in self.moved() {
             match self.store.erase_group(group).await {
-                Ok(true) => tracing::info!(%group, "erased the replica that has moved away"),
+                Ok(true) => tracing::info!(%group, "erased a replica that has moved to another node"),
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::warn!(%group, %error, "cannot erase the replica that has moved away; retrying");
+                    tracing::warn!(%group, %error, "cannot erase a replica that has moved to another node; retrying");
                     return false;
                 }
             }
@@ -98,7 +98,7 @@ impl Eraser {
 }
 
 impl GroupHandle {
-    /// Rejects a candidate whose log is older than the one that was erased here.
+    /// Rejects a candidate whose log is older than this replica's erased log.
     pub(super) fn check_candidate(&self, request: VoteRequest<TypeConfig>) -> Result<VoteRequest<TypeConfig>, String> {
         match self.last_erased {
             Some(last) if request.last_log_id < Some(last) => {
@@ -108,7 +108,7 @@ impl GroupHandle {
         }
     }
 
-    /// A replica that was erased may campaign only once its log has reached the erased one.
+    /// Returns false if this replica was erased and its new log has not yet reached the last erased entry.
     pub(super) fn may_campaign(&self) -> bool {
         self.last_erased.is_none() || self.raft.data_metrics().borrow_watched().last_log >= self.last_erased
     }

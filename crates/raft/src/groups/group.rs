@@ -1,4 +1,4 @@
-//! One Raft group on this node: openraft's handle, the replica it feeds, and who leads.
+//! One Raft group on this node: its openraft instance, its replica, and its leadership and membership.
 
 use crate::{
     clock::{GroupClock, boot_time},
@@ -29,7 +29,7 @@ use std::{
     time::Duration,
 };
 
-/// What is the same for every group, whatever its state.
+/// The part of a group that does not depend on the type of its state machine.
 pub struct GroupHandle {
     pub(crate) id: GroupId,
     pub(crate) me: NodeId,
@@ -39,11 +39,11 @@ pub struct GroupHandle {
     pub(crate) clock: Arc<GroupClock>,
     pub(crate) violations: Violations,
     pub(crate) uncommitted: Mutex<Uncommitted>,
-    /// The last entry of an earlier replica here that was erased; see `erasure`.
+    /// The last entry of this node's previous replica of the group, if that replica was erased. See `erasure`.
     pub(crate) last_erased: Option<LogId>,
-    /// A voter whose last acknowledgement is older than this answers late.
+    /// A voter counts as unresponsive if its last acknowledgement is older than this.
     late_after: Duration,
-    /// An [`Activity`].
+    /// An [`Activity`], stored as its discriminant.
     activity: AtomicU8,
 }
 
@@ -51,13 +51,13 @@ pub struct GroupHandle {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Activity {
     Active,
-    /// The disk hangs. A leader resumes its term afterwards, unless the others have elected.
+    /// The disk hangs. A leader resumes its term afterwards, unless another leader has been elected.
     Suspended,
     /// The disk or a group has failed.
     Ended,
 }
 
-/// The last entry that was seen in the log before it was committed, and when.
+/// Tracks one uncommitted log entry and the time at which it was first seen.
 #[derive(Default)]
 pub(crate) struct Uncommitted {
     index: u64,
@@ -65,7 +65,7 @@ pub(crate) struct Uncommitted {
 }
 
 impl Uncommitted {
-    /// Looks at the log as it stands; for how many milliseconds something in it has waited at least.
+    /// Returns a lower bound, in milliseconds, on how long the oldest unapplied entry has been waiting.
     fn look(&mut self, applied: u64, last: u64, now: BootTime) -> u64 {
         if applied >= self.index {
             (self.index, self.since) = (last, now);
@@ -74,7 +74,7 @@ impl Uncommitted {
     }
 }
 
-/// A group with its state.
+/// A Raft group and its local replica.
 pub struct Group<S> {
     pub(crate) handle: Arc<GroupHandle>,
     pub(crate) replica: Arc<Replica<S>>,
@@ -83,17 +83,12 @@ pub struct Group<S> {
 /// Why a group did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
-    /// The timings contradict each other.
-    #[error("raft timings: {0}")]
+    /// The heartbeat interval and the election timeouts are inconsistent.
+    #[error("invalid Raft timing settings: {0}")]
     Timings(String),
     /// The log, vote or snapshot on disk cannot be used.
     #[error("{group}: {reason}")]
-    Storage {
-        /// Which group.
-        group: GroupId,
-        /// What is wrong.
-        reason: String,
-    },
+    Storage { group: GroupId, reason: String },
 }
 
 impl<S: Replicated> Group<S> {
@@ -148,13 +143,12 @@ impl<S: Replicated> Group<S> {
         Ok(Group { handle, replica })
     }
 
-    /// The group's state on this node, possibly behind.
+    /// Returns the local replica, which may lag behind the leader.
     #[must_use]
     pub fn replica(&self) -> &Replica<S> {
         &self.replica
     }
 
-    /// The part that does not depend on the state.
     #[must_use]
     pub fn handle(&self) -> &GroupHandle {
         &self.handle
@@ -162,29 +156,29 @@ impl<S: Replicated> Group<S> {
 }
 
 impl GroupHandle {
-    /// Which group.
     #[must_use]
     pub fn id(&self) -> GroupId {
         self.id
     }
 
-    /// False while this node cannot write.
+    /// Returns false while this node cannot write to disk.
     pub(crate) fn is_active(&self) -> bool {
         self.activity.load(Ordering::Relaxed) == Activity::Active as u8
     }
 
-    /// Called periodically, which also lets an erased replica campaign once it has caught up.
+    /// Suspends or resumes the replica. It is called periodically, so it also lets an erased replica campaign once it
+    /// has caught up.
     pub(crate) fn set_activity(&self, activity: Activity) {
         self.activity.store(activity as u8, Ordering::Relaxed);
         self.outbound.suspend(activity != Activity::Active);
         self.raft.runtime_config().elect(activity == Activity::Active && self.may_campaign());
     }
 
-    /// The term in which this node leads, by its own belief. A term that has ended never comes back, so it lasts while the disk
-    /// hangs; see [`Self::is_leader`].
+    /// Returns the term in which this node considers itself the leader. A term that has ended must never reappear, so
+    /// the term is still returned while the disk hangs, unlike with [`Self::is_leader`].
     #[must_use]
     pub fn leading_term(&self) -> Option<u64> {
-        // A Raft instance that stops leaves its last server metrics as they are.
+        // A stopped Raft instance no longer updates its server metrics.
         if self.activity.load(Ordering::Relaxed) == Activity::Ended as u8 {
             return None;
         }
@@ -193,19 +187,19 @@ impl GroupHandle {
         (metrics.state == ServerState::Leader).then(|| metrics.vote.leader_id.term)
     }
 
-    /// The highest term this node ever saved, or is saving, a vote of.
+    /// Returns the highest term of a vote that this node has saved or is saving.
     #[must_use]
     pub fn saved_term(&self) -> u64 {
         self.log.saved_term()
     }
 
-    /// Whether this node believes that it leads, and can write.
+    /// Returns true if this node considers itself the leader and can write to disk.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.is_active() && self.leading_term().is_some()
     }
 
-    /// Who leads, by this node's belief. Unknown while it cannot write.
+    /// Returns the leader known to this node. Returns `None` while this node cannot write to disk.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         let metrics = self.raft.server_metrics();
@@ -213,7 +207,7 @@ impl GroupHandle {
         leader.filter(|_| self.is_active()).map(NodeId)
     }
 
-    /// The voters of the present configuration, one set per half of a joint one.
+    /// Returns the current voters: one set, or two in a joint configuration.
     #[must_use]
     pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
         let metrics = self.raft.server_metrics();
@@ -227,7 +221,6 @@ impl GroupHandle {
             .collect()
     }
 
-    /// Whether this node votes in the present configuration.
     #[must_use]
     pub fn votes(&self) -> bool {
         let metrics = self.raft.server_metrics();
@@ -235,7 +228,7 @@ impl GroupHandle {
         metrics.membership_config.membership().voter_ids().any(|id| id == self.me.0)
     }
 
-    /// All members, learners included.
+    /// Returns all members, including learners.
     #[must_use]
     pub fn members(&self) -> BTreeSet<NodeId> {
         let metrics = self.raft.server_metrics();
@@ -243,15 +236,12 @@ impl GroupHandle {
         metrics.membership_config.nodes().map(|(id, _)| NodeId(*id)).collect()
     }
 
-    /// Whether the group has been made, by whomever.
+    /// Returns true if any node has initialized the group.
     pub async fn is_initialized(&self) -> bool {
         self.last_erased.is_some() || self.raft.is_initialized().await.unwrap_or(false)
     }
 
-    /// Makes these nodes the group's first voters. Does nothing when the group has a log already.
-    ///
-    /// # Errors
-    /// When openraft cannot.
+    /// Initializes the group with these voters. Does nothing if the group already has a log.
     pub fn initialize<'a>(&'a self, voters: &'a BTreeSet<NodeId>) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             if self.last_erased.is_some() || self.raft.is_initialized().await.map_err(|e| e.to_string())? {
@@ -261,7 +251,7 @@ impl GroupHandle {
                 voters.iter().map(|id| (id.0, openraft::EmptyNode::default())).collect();
             match self.raft.initialize(nodes).await {
                 Ok(()) => Ok(()),
-                // Another founder's entry arrived in between: as good as our own.
+                // Another bootstrap node's first entry arrived in the meantime, which has the same effect.
                 Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
                 Err(error) => Err(error.to_string()),
             }
@@ -271,7 +261,7 @@ impl GroupHandle {
     /// Adds a member that receives the log but does not vote.
     ///
     /// # Errors
-    /// When this node does not lead, or a change is under way.
+    /// If this node is not the leader, or a membership change is in progress.
     pub fn add_learner(&self, node: NodeId) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             self.raft
@@ -282,11 +272,11 @@ impl GroupHandle {
         })
     }
 
-    /// Makes these members the voters, through a joint configuration. Former voters go on as learners or are no members
-    /// any more. Ends a joint configuration that an earlier leader left behind, too.
+    /// Makes these members the voters, using a joint configuration. Former voters either become learners or leave the
+    /// group. Also completes a joint configuration that an earlier leader left unfinished.
     ///
     /// # Errors
-    /// When this node does not lead, one of them is no member yet, or a change is under way.
+    /// If this node is not the leader, a new voter is not yet a member, or a membership change is in progress.
     pub fn set_voters<'a>(
         &'a self,
         voters: &'a BTreeSet<NodeId>,
@@ -298,10 +288,10 @@ impl GroupHandle {
         })
     }
 
-    /// Removes members that do not vote.
+    /// Removes learners from the group.
     ///
     /// # Errors
-    /// When this node does not lead, or one of them votes.
+    /// If this node is not the leader, or one of the nodes is a voter.
     pub fn remove_learners<'a>(&'a self, nodes: &'a BTreeSet<NodeId>) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let ids: BTreeSet<u64> = nodes.iter().map(|node| node.0).collect();
@@ -313,7 +303,8 @@ impl GroupHandle {
         })
     }
 
-    /// How many entries a member is known to lack; `None` when nothing is known, or this node does not lead.
+    /// Returns the number of entries by which a member lags. Returns `None` if that is unknown or this node is not the
+    /// leader.
     #[must_use]
     pub fn lag_of(&self, node: NodeId) -> Option<u64> {
         let metrics = self.raft.metrics();
@@ -325,7 +316,7 @@ impl GroupHandle {
         Some(metrics.last_log_index.unwrap_or(0).saturating_sub(matched))
     }
 
-    /// The last entry that a member is known to have had; `None` when this node does not lead, or has not heard.
+    /// Returns a member's match index. Returns `None` if that is unknown or this node is not the leader.
     pub(crate) fn matched_by(&self, node: NodeId) -> Option<u64> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -335,7 +326,7 @@ impl GroupHandle {
         metrics.replication.as_ref()?.get(&node.0)?.as_ref().map(|matched| matched.index)
     }
 
-    /// Whether the present configuration is committed and applied here.
+    /// Returns true if the current membership configuration is committed and applied on this node.
     #[must_use]
     pub fn configuration_is_committed(&self) -> bool {
         let metrics = self.raft.metrics();
@@ -348,12 +339,12 @@ impl GroupHandle {
     /// Stops the Raft instance.
     pub(crate) async fn shutdown(&self) {
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(group = %self.id, %error, "raft did not end in order");
+            tracing::warn!(group = %self.id, %error, "Raft did not shut down cleanly");
         }
     }
 
-    /// Asks the group to be led by `to`. `false` when that replica lacks more than `lag_max` entries or answers late, or this
-    /// node does not lead.
+    /// Requests a leadership transfer to `to`. Returns `false` if that replica is unresponsive or lags by more than
+    /// `lag_max` entries, or if this node is not the leader.
     pub async fn transfer_leadership(&self, to: NodeId, lag_max: u64) -> bool {
         let answers = {
             let metrics = self.raft.data_metrics();
@@ -366,15 +357,15 @@ impl GroupHandle {
             && self.raft.trigger().transfer_leader(to.0).await.is_ok()
     }
 
-    /// Whether a quorum has acknowledged something that this leader sent lately.
+    /// Returns true if a quorum has acknowledged a recent message from this leader.
     pub(crate) fn is_acknowledged_by_quorum(&self) -> bool {
         let metrics = self.raft.data_metrics();
         let sent = metrics.borrow_watched().last_quorum_acked;
         sent.is_some_and(|sent| sent.elapsed() <= self.late_after)
     }
 
-    /// How many committed entries are not applied here, as far as the leader has reported; `None` while it has reported nothing,
-    /// since this replica was opened.
+    /// Returns the number of committed entries that this replica has not applied. Returns `None` if no leader has
+    /// reported a commit index since the replica was opened.
     #[must_use]
     pub fn behind(&self) -> Option<u64> {
         let metrics = self.raft.data_metrics();
@@ -383,14 +374,14 @@ impl GroupHandle {
         metrics.cluster_committed.as_ref().map(|committed| committed.index.saturating_sub(applied))
     }
 
-    /// Whether what is written gets committed: nothing has waited for longer than [`COMMIT_WAIT_MS_MAX`]. Look often, since only
-    /// what was seen waiting counts.
+    /// Returns true unless an entry has been uncommitted for longer than [`COMMIT_WAIT_MS_MAX`]. Call it often, because
+    /// an entry's wait is measured from the first call that sees it.
     pub(crate) fn commits(&self) -> bool {
         let (applied, last) = self.progress();
         self.uncommitted.lock().look(applied, last, boot_time()) <= COMMIT_WAIT_MS_MAX
     }
 
-    /// Applied and last log index on this node, for metrics.
+    /// Returns this node's applied index and last log index.
     #[must_use]
     pub fn progress(&self) -> (u64, u64) {
         let metrics = self.raft.data_metrics();
@@ -398,7 +389,7 @@ impl GroupHandle {
         (metrics.last_applied.as_ref().map_or(0, |l| l.index), metrics.last_log.as_ref().map_or(0, |l| l.index))
     }
 
-    /// The error on which the Raft instance has stopped, if it has.
+    /// Returns the error that stopped the Raft instance, if any.
     pub(crate) fn fatal_error(&self) -> Option<String> {
         match &self.raft.metrics().borrow_watched().running_state {
             Ok(()) | Err(Fatal::Stopped) => None,
@@ -406,7 +397,7 @@ impl GroupHandle {
         }
     }
 
-    /// A failure that ended the group on this node, or the invariants that were seen not to hold, if there was one.
+    /// Describes the error that stopped the group on this node, or else its violated invariants, if any.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         let metrics = self.raft.metrics();
@@ -418,7 +409,8 @@ impl GroupHandle {
 fn raft_config(config: &GroupsConfig) -> Result<openraft::Config, GroupError> {
     let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
     let snapshot_every = config.snapshot_every;
-    // A process that is to die at a snapshot must come to one soon.
+    // Snapshots are taken sooner when a crash point is set, so that the process reaches the crash points in snapshot
+    // code.
     #[cfg(feature = "mutants")]
     let snapshot_every =
         if rollcall_contracts::crash_points::is_chosen() { snapshot_every.min(200) } else { snapshot_every };
@@ -432,11 +424,12 @@ fn raft_config(config: &GroupsConfig) -> Result<openraft::Config, GroupError> {
         backoff: REPLICATION_BACKOFF.to_owned(),
         purge_batch_size: 1024,
         enable_pre_vote: Some(true),
-        // A leader sends entries before its own disk has them. Back from a crash without them it would give their
-        // positions to others in the same term, and followers could not detect it; its read points would not know what it
-        // had sent, either. So it has to be elected, in a new term.
+        // A leader sends entries before they are durable on its own disk. If it lost them in a crash and resumed its
+        // term, it would reuse their indexes for other entries, and followers could not detect that. It would also
+        // forget the commit index it had sent, on which read points depend. A restarted leader must therefore win a new
+        // election.
         enable_leader_restore: Some(false),
-        // A committed position is saved, so a restarted replica recovers by itself up to it.
+        // The commit index is saved, so a restarted replica replays its log up to that index without a leader.
         ..openraft::Config::default()
     };
     raft.validate().map_err(|e| GroupError::Timings(e.to_string()))

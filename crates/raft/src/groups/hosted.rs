@@ -12,7 +12,7 @@ use crate::{
 use std::sync::Arc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// A replica of a partition on this node, with what runs beside it.
+/// A local replica of a partition, with its proposer and background tasks.
 pub struct Hosted {
     pub(crate) group: Group<Partition>,
     pub(crate) proposer: Proposer,
@@ -21,19 +21,18 @@ pub struct Hosted {
 }
 
 impl Hosted {
-    /// The group, whatever its state.
     #[must_use]
     pub fn handle(&self) -> &Arc<GroupHandle> {
         &self.group.handle
     }
 
-    /// The partition's state on this node, possibly behind.
+    /// Returns the partition's local state, which may lag behind the leader.
     #[must_use]
     pub fn replica(&self) -> &Arc<Replica<Partition>> {
         &self.group.replica
     }
 
-    /// Ends what runs beside the group, then the group.
+    /// Stops the background tasks, then the Raft instance.
     pub(crate) async fn close(&self) {
         self.stop.cancel();
         self.tasks.close();
@@ -42,7 +41,7 @@ impl Hosted {
     }
 }
 
-/// A replica of an inbox group on this node, with what runs beside it.
+/// A local replica of an inbox group, with its proposer and background tasks.
 pub struct HostedInboxes {
     pub(crate) group: Group<Inboxes>,
     pub(crate) messages: Arc<MessageStore>,
@@ -52,25 +51,24 @@ pub struct HostedInboxes {
 }
 
 impl HostedInboxes {
-    /// The group, whatever its state.
     #[must_use]
     pub fn handle(&self) -> &Arc<GroupHandle> {
         &self.group.handle
     }
 
-    /// The group's inboxes on this node, possibly behind.
+    /// Returns the group's local state, which may lag behind the leader.
     #[must_use]
     pub fn replica(&self) -> &Arc<Replica<Inboxes>> {
         &self.group.replica
     }
 
-    /// The messages that its inboxes name.
+    /// Returns the store of the messages that the inboxes refer to.
     #[must_use]
     pub fn messages(&self) -> &Arc<MessageStore> {
         &self.messages
     }
 
-    /// Ends what runs beside the group, then the group.
+    /// Stops the background tasks, then the Raft instance.
     pub(crate) async fn close(&self) {
         self.stop.cancel();
         self.tasks.close();

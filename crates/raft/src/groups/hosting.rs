@@ -1,5 +1,5 @@
-//! Which partitions have a replica on this node, as the cluster state says: opened when one is placed here, closed when
-//! the group counts this node no more.
+//! Opens and closes this node's partition replicas according to the cluster state. A replica is opened when it is
+//! placed on this node, and closed when the node is no longer a member of the group.
 //!
 //! A closed replica is erased except for its vote (`erasure`). The controller decides the placement.
 
@@ -21,7 +21,7 @@ use rollcall_types::{GroupId, PartitionId};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Opens and closes replicas.
+/// Opens and closes partition replicas.
 pub(crate) struct Hosting {
     pub(crate) groups: Arc<Groups>,
     pub(crate) store: Arc<dyn StartRaft>,
@@ -30,7 +30,7 @@ pub(crate) struct Hosting {
 }
 
 impl Hosting {
-    /// Opens the replica of a partition, unless it is open.
+    /// Opens the replica of a partition, unless it is already open.
     pub(crate) async fn open(&self, partition: PartitionId) -> Result<(), GroupError> {
         let groups = &self.groups;
         if groups.replica_of(partition).is_some() {
@@ -64,14 +64,13 @@ impl Hosting {
         }
     }
 
-    /// Closes all.
     pub(crate) async fn close_all(&self) {
         for partition in self.groups.hosted().keys() {
             self.close(*partition).await;
         }
     }
 
-    /// Follows the cluster state until stopped. Somebody must own it.
+    /// Applies each placement change in the cluster state, until stopped.
     pub(crate) async fn follow(self: Arc<Self>, stop: CancellationToken) {
         let mut watch = self.groups.cluster().replica.watch();
         loop {
@@ -90,7 +89,7 @@ impl Hosting {
         }
     }
 
-    /// Opens and closes what the cluster state says now. `false` when something is left to do.
+    /// Opens and closes replicas to match the current cluster state. Returns `false` if the caller must retry.
     async fn settle(&self) -> bool {
         let me = self.groups.me();
         let keep: BTreeSet<PartitionId> = {
@@ -114,12 +113,12 @@ impl Hosting {
         let mut settled = true;
         for partition in &keep {
             if let Err(error) = self.open(*partition).await {
-                tracing::error!(%partition, %error, "a replica placed here cannot be opened");
+                tracing::error!(%partition, %error, "cannot open a replica that is placed on this node");
                 settled = false;
             }
         }
         for partition in self.groups.hosted().keys().filter(|partition| !keep.contains(partition)) {
-            tracing::info!(%partition, "the partition is held elsewhere now; its replica here is closed");
+            tracing::info!(%partition, "the partition has moved to other nodes; closing the local replica");
             self.close(*partition).await;
         }
         let held = u32::try_from(self.groups.hosted().len()).unwrap_or(u32::MAX);

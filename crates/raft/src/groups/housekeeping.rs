@@ -1,8 +1,7 @@
-//! What a partition's leader does without being asked, again and again: propose the fences that the cluster state
-//! has and the partition lacks, with room in the feed for what they end; fire the wills that are due; forget what nobody
-//! needs.
+//! Periodic maintenance by a partition's leader. The leader proposes the fences that the cluster state has and the
+//! partition lacks, enlarges the feed for the resulting disconnects, fires due wills, and deletes expired records.
 //!
-//! Everything here is idempotent and may come late: a new leader simply starts over.
+//! Every step is idempotent and may be delayed, so a new leader simply starts over.
 
 use crate::{
     config::{FEED_ROOM_KEPT_MS, FEED_ROOM_SPARE, HOUSEKEEPING_EVERY, HOUSEKEEPING_LIMIT, RESTORED_WILLS_WAIT_MS},
@@ -22,7 +21,7 @@ use rollcall_types::{ClusterTime, GroupId, Owner};
 use std::{ops::Bound, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
-/// Reports where a group stands here.
+/// The gauges for a group's leadership and applied index on this node.
 pub(super) struct Gauges {
     leader: metrics::Gauge,
     applied: metrics::Gauge,
@@ -44,8 +43,8 @@ impl Gauges {
     }
 }
 
-/// Reports the cluster group's local state, and whether its invariants hold, until stopped. What else it needs is the
-/// controller's business.
+/// Updates the cluster group's metrics and checks its invariants, until stopped. The controller performs all other
+/// maintenance of that group.
 pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationToken) {
     let gauges = Gauges::new(GroupId::CLUSTER);
     let group = groups.cluster();
@@ -67,7 +66,8 @@ pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationT
     }
 }
 
-/// Every node reports, so that a member is missed that nobody scrapes any more. A drained one is down on purpose.
+/// Updates the member gauges. Every node reports them, so a member that can no longer be scraped still appears as down.
+/// A drained member is down on purpose and is not counted as down.
 fn count_members(state: &ClusterState) {
     let alive = state.alive_incarnations().count();
     let down = state.members().iter().filter(|(node, member)| member.alive().is_none() && !state.is_draining(**node));
@@ -77,14 +77,14 @@ fn count_members(state: &ClusterState) {
         .for_each(|(state, count)| metrics::gauge!(MEMBERS, "state" => state).set(count as f64));
 }
 
-/// Runs until stopped. Somebody must own it.
+/// Runs the maintenance of one partition until stopped.
 pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<Hosted>, metrics: Metrics, stop: CancellationToken) {
     let group = &hosted.group;
     let gauges = Gauges::new(group.handle.id);
     let mut cluster = groups.cluster().replica.watch();
     let mut promises = PartitionWatch::new(&group.replica.read());
     loop {
-        // A change of the cluster state may be a death: look at once.
+        // A change of the cluster state may retire a node, so it triggers an immediate check.
         tokio::select! {
             biased;
             () = stop.cancelled() => return gauges.set(false, group.replica.position().index),
@@ -102,12 +102,12 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<Hosted>, metrics: Metri
             let applied = group.replica.read();
             let fences = missing_fences(&groups, &applied.state.presence);
             let (now, keep_ms) = (group.replica.now(), groups.config().offline_record_keep_ms);
-            // First, so that the fences find room.
+            // The feed limit is changed first, so that the feed has capacity for the fences.
             let bound = feed_bound(&applied.state.presence, &fences, groups.config().feed_entries_max, now)
                 .filter(|step| groups.writes(step.format_version()));
             let mut steps: Vec<Housekeeping> = bound.into_iter().chain(fences).collect();
             steps.extend(due(&applied.state.presence, now, keep_ms, wills_wait(&groups, now)));
-            // Expired retained messages go with any entry, be it an empty one.
+            // Any log entry, even an empty one, removes expired retained messages.
             let expired = applied.state.retained.next_expiry().is_some_and(|due| due <= group.replica.now());
             (steps, expired)
         };
@@ -134,15 +134,16 @@ fn missing_fences(groups: &Groups, state: &PartitionState) -> Vec<Housekeeping> 
         .collect()
 }
 
-/// Another bound for the feed, where the present one does not do. The death of a node ends all its clients in one log entry:
-/// if these are many, the feed keeps them all beside what it held, until its readers had time to come to them. It never
-/// keeps more than `wanted` and the clients of one death.
+/// Returns a step that changes the feed limit, if one is needed. Fencing a dead node disconnects all of its clients in
+/// one log entry. If there are many, the feed is enlarged to hold them in addition to its existing entries, until
+/// readers have had time to catch up. The limit never exceeds `wanted` plus the clients of one such failure and a small
+/// reserve.
 fn feed_bound(state: &PartitionState, fences: &[Housekeeping], wanted: u32, now: ClusterTime) -> Option<Housekeeping> {
     let lost = if fences.is_empty() { 0 } else { ended_by(state, fences) };
     let feed = state.feed();
     let bound_to = |entries_max| Some(Housekeeping::BoundFeed { entries_max });
     let room = wanted.saturating_add(lost).saturating_add(FEED_ROOM_SPARE);
-    // Fewer leave enough to whoever is behind.
+    // With fewer disconnects, enough older entries remain for readers that lag.
     if lost > wanted / 2 && room > feed.entries_max() {
         return bound_to(room);
     }
@@ -151,7 +152,7 @@ fn feed_bound(state: &PartitionState, fences: &[Housekeeping], wanted: u32, now:
     if feed.entries_max() < wanted || is_wide { bound_to(wanted) } else { None }
 }
 
-/// How many clients these fences take offline. One pass over all records.
+/// Counts the clients that these fences take offline. Scans all records.
 fn ended_by(state: &PartitionState, fences: &[Housekeeping]) -> u32 {
     let ends = |owner: Owner| {
         let dead = |fence: &Housekeeping| matches!(fence, Housekeeping::Fence { node, up_to } if *node == owner.node && owner.incarnation <= *up_to);
@@ -162,7 +163,7 @@ fn ended_by(state: &PartitionState, fences: &[Housekeeping]) -> u32 {
     u32::try_from(ended).unwrap_or(u32::MAX)
 }
 
-/// Whether wills that are due wait since nobody could hear of them: while a backup is restored, and a little longer.
+/// Returns true during a restore and shortly after it, when no subscriber could receive a will.
 fn wills_wait(groups: &Groups, now: ClusterTime) -> bool {
     let cluster = groups.cluster().replica.read();
     let Some(restore) = cluster.state.restore() else { return false };

@@ -1,6 +1,6 @@
-//! Which inbox groups have a replica on this node, and how their logs begin.
+//! Opens, initializes and closes this node's inbox group replicas.
 //!
-//! As `hosting`, in a task of its own: opening a replica replays its log, and no partition is to wait for that.
+//! Works like `hosting`, but in a separate task: opening a replica replays its log, which must not delay any partition.
 
 use crate::{
     config::{HOSTING_RETRY, READ_TRY, RETRY_PAUSE},
@@ -25,10 +25,10 @@ use std::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How long each first voter leaves the beginning of the log to the one before it.
+/// Each initial voter waits this much longer than the previous one before it initializes the log.
 const INITIALIZE_AFTER: Duration = Duration::from_secs(1);
 
-/// Follows the cluster state until stopped. Somebody must own it.
+/// Applies each placement change in the cluster state, until stopped.
 pub(crate) async fn follow(groups: Arc<Groups>, store: Arc<dyn StartRaft>, eraser: Eraser, stop: CancellationToken) {
     let mut watch = groups.cluster().replica.watch();
     tokio::select! {
@@ -51,7 +51,7 @@ pub(crate) async fn follow(groups: Arc<Groups>, store: Arc<dyn StartRaft>, erase
     }
 }
 
-/// Reports where the groups stand here, and notes what waits in their logs. Never ends.
+/// Periodically updates the gauges of the inbox groups and tracks their uncommitted entries. Runs forever.
 pub(crate) async fn report(groups: Arc<Groups>) {
     groups.until_inboxes_founded().await;
     let mut gauges = BTreeMap::new();
@@ -70,25 +70,24 @@ pub(crate) async fn report(groups: Arc<Groups>) {
     }
 }
 
-/// Closes all.
 pub(crate) async fn close_all(groups: &Groups) {
     join_all(groups.inbox_groups().map(|group| close(groups, group))).await;
 }
 
-/// Opens or closes a replica, as the cluster state says now. `false` when that is left to do.
+/// Opens or closes a replica to match the current cluster state. Returns `false` if the caller must retry.
 async fn settle(groups: &Arc<Groups>, store: &dyn StartRaft, group: InboxGroup) -> bool {
     let id = GroupId::inboxes(group);
     let is_wanted = groups.cluster().replica.read().state.hosts(id, groups.me());
     let is_open = groups.inbox_replica(group).is_some();
     if is_open && !is_wanted {
-        tracing::info!(group = %id, "the group is held elsewhere now; its replica here is closed");
+        tracing::info!(group = %id, "the inbox group has moved to other nodes; closing the local replica");
         close(groups, group).await;
     }
     if is_wanted
         && !is_open
         && let Err(error) = open(groups, store, group).await
     {
-        tracing::error!(group = %id, %error, "a replica placed here cannot be opened");
+        tracing::error!(group = %id, %error, "cannot open a replica that is placed on this node");
         return false;
     }
     true
@@ -122,10 +121,11 @@ async fn close(groups: &Groups, group: InboxGroup) {
     }
 }
 
-/// Begins the group's log, if this node is one of its first voters and nobody else does.
+/// Initializes the group's log, if this node is one of its initial voters and no other node has done so.
 ///
-/// No second history can come of it. All first voters write the same first entry, and whoever writes it late needs the vote of
-/// one that has more. A node that lost its disk comes back under a new id, which is no first voter's.
+/// This cannot create a second history. All initial voters write the same first entry, and a node that writes it late
+/// would need the vote of a node with a longer log. A node that lost its disk rejoins with a new id, so it is not an
+/// initial voter.
 async fn initialize(groups: Arc<Groups>, group: InboxGroup, handle: Arc<GroupHandle>) {
     let first_voters = || groups.cluster().replica.read().state.first_voters(group).to_vec();
     let Some((rank, _)) = (0u32..).zip(first_voters()).find(|(_, node)| *node == groups.me()) else { return };
@@ -139,14 +139,15 @@ async fn initialize(groups: Arc<Groups>, group: InboxGroup, handle: Arc<GroupHan
         if is_open_at_quorum(&groups, handle.id, &voters).await
             && let Err(error) = handle.initialize(&voters).await
         {
-            tracing::warn!(group = %handle.id, %error, "the group is not made yet");
+            tracing::warn!(group = %handle.id, %error, "cannot initialize the group; retrying");
         }
         tokio::time::sleep(pause).await;
         pause = (pause + RETRY_PAUSE).min(HOSTING_RETRY);
     }
 }
 
-/// An election that begins before the voters have opened their replicas is lost, and the next waits for a timeout.
+/// Returns true if a quorum of the voters have opened their replicas. An earlier election would fail, and the next one
+/// would start only after a timeout.
 async fn is_open_at_quorum(groups: &Groups, group: GroupId, voters: &BTreeSet<NodeId>) -> bool {
     let terms = BTreeMap::from([(group, 0)]);
     let others = voters.iter().filter(|node| **node != groups.me());

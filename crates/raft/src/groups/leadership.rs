@@ -1,8 +1,8 @@
-//! Giving leadership up: before a planned stop, and while no majority is heard.
+//! Gives up leadership before a planned stop, and while no majority responds.
 //!
-//! Followers elect nobody while a leader's appends arrive, even where none of their answers reaches it in time. Such a leader
-//! holds its appends back: the others elect, or it hears them again and goes on. openraft's own check holds back heartbeats
-//! alone, and takes a slow disk for silence.
+//! Followers start no election while the leader's appends arrive, even if none of their responses reaches the leader in
+//! time. Such a leader therefore stops sending appends, until the followers either elect a new leader or respond again.
+//! openraft's own check is not enough: it stops only heartbeats, and it mistakes a slow disk for an unreachable node.
 
 use crate::{
     config::{READ_TRY, RESIGN_LAG_MAX, RESIGN_WITHIN, RETRY_PAUSE},
@@ -21,7 +21,7 @@ use std::{
     sync::Arc,
 };
 
-/// Mutes the groups that are led here for as long as no majority answers. Never ends.
+/// Pauses the appends of each group that this node leads while no majority responds. Runs forever.
 pub(crate) async fn check_quorums(groups: Arc<Groups>) {
     loop {
         tokio::time::sleep(READ_TRY).await;
@@ -36,7 +36,7 @@ async fn check_quorum(groups: &Groups, handle: &GroupHandle) {
     };
     let is_change = handle.outbound.mute(muted);
     if is_change && muted.is_some() {
-        tracing::info!(group = %handle.id, "no majority answers this leader in time: the others may elect");
+        tracing::info!(group = %handle.id, "no majority responds to this leader in time; pausing appends to allow an election");
     }
     if !is_change && muted.is_some() && handle.id == GroupId::CLUSTER {
         request_election(groups, handle).await;
@@ -59,7 +59,8 @@ async fn request_election(groups: &Groups, handle: &GroupHandle) {
         .await;
 }
 
-/// Any answer counts: it needs no disk, and a voter with a later term has to get the append that deposes this leader.
+/// Returns true if a quorum responds to an empty term check, which needs no disk access. Any response counts, because a
+/// voter with a later term must receive an append in order to depose this leader.
 async fn hears_quorum(groups: &Groups, handle: &GroupHandle) -> bool {
     let (voters, no_terms) = (handle.voter_sets(), BTreeMap::new());
     let mut answers: FuturesUnordered<_> =
@@ -72,12 +73,13 @@ async fn hears_quorum(groups: &Groups, handle: &GroupHandle) -> bool {
     true
 }
 
-/// Hands over all that is led here, and waits until others lead: the requests must leave, and this node's vote may be needed.
+/// Transfers the leadership of all groups that this node leads. Waits for the new leaders, because the requests must be
+/// sent and this node's vote may be needed.
 pub(crate) async fn resign(groups: &Groups) {
     let handles = groups.handles();
     let all = join_all(handles.iter().filter(|handle| handle.is_leader()).map(|handle| hand_over(groups, handle)));
     if tokio::time::timeout(RESIGN_WITHIN, all).await.is_err() {
-        tracing::info!("not every group has found another leader; the others elect one");
+        tracing::info!("leadership transfer timed out for some groups; the remaining nodes will elect new leaders");
     }
 }
 
@@ -89,7 +91,7 @@ async fn hand_over(groups: &Groups, handle: &GroupHandle) {
         if successors.is_empty() {
             return;
         }
-        // One that serves nobody may be stopping as well.
+        // Prefer nodes that serve clients, because the others may be stopping too.
         successors.sort_by_cached_key(|peer| !groups.serves(*peer));
         for peer in successors {
             requested = requested || handle.transfer_leadership(peer, RESIGN_LAG_MAX).await;

@@ -1,4 +1,4 @@
-//! All groups of this node, where the others are, and who leads them.
+//! Tracks the Raft groups on this node, the placement of all replicas, and the leader of each group.
 
 pub(crate) mod clocks;
 pub(crate) mod disk_watch;
@@ -42,22 +42,21 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Where the replicas are. The first replica of a partition is the one that should lead it.
+/// The placement of all replicas. The first replica of a partition is its preferred leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
     /// Number of partitions, fixed for the cluster.
     pub partitions: u16,
-    /// Voters of the cluster group.
     pub cluster_voters: BTreeSet<NodeId>,
     /// Replicas of each partition.
     pub placement: BTreeMap<PartitionId, Vec<NodeId>>,
-    /// Former replicas that may still lead a partition on its way to its placement.
+    /// Former replicas of each partition that is being moved. They may still lead the partition.
     pub former: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     /// Names of all members.
     pub names: BTreeMap<NodeId, NodeName>,
 }
 
-/// The groups of one node.
+/// The Raft groups of one node.
 pub struct Groups {
     me: NodeId,
     config: GroupsConfig,
@@ -65,34 +64,34 @@ pub struct Groups {
     pub(crate) clocks: Arc<Clocks>,
     hosted: ArcSwap<BTreeMap<PartitionId, Arc<Hosted>>>,
     inboxes: ArcSwap<BTreeMap<InboxGroup, Arc<HostedInboxes>>>,
-    /// Of the cluster state; here, so that no message waits for a look at it.
+    /// Cached from the cluster state, so that message handling need not lock that state.
     inboxes_founded: AtomicBool,
-    /// The format that the cluster state has adopted, cached for the same reason.
+    /// The format version that the cluster has adopted. Also cached from the cluster state.
     adopted_format: AtomicU8,
     topology: ArcSwap<Topology>,
     hints: BTreeMap<GroupId, AtomicU64>,
     turn: AtomicUsize,
-    /// The newest format version of changes that all members are known to read.
+    /// The newest format version that all members are known to read.
     read_by_all: AtomicU8,
     mesh: Arc<dyn PeerLinks>,
     living: Living,
     endings: HeardEndings,
     write_fault: watch::Sender<Option<WriteFault>>,
-    /// They learn of claims of theirs that others have ended.
+    /// Receives a notification when another connection or an operator ends one of this node's claims.
     pub(crate) connections: Arc<dyn ConnectionEnding>,
-    /// A backup is awaited, or is being restored.
+    /// True while this node waits for a restore, or a restore is in progress.
     restoring: AtomicBool,
-    /// The state here must not be trusted; the process is about to exit.
+    /// True if the local state cannot be trusted and the process is about to exit.
     halted: AtomicBool,
     /// The first group whose leader contradicted this node's replica.
     diverged: watch::Sender<Option<GroupId>>,
 }
 
 impl Groups {
-    /// Opens and starts the cluster group. Partition groups follow one by one.
+    /// Opens and starts the cluster group. The partitions are opened separately.
     ///
     /// # Errors
-    /// When a log, vote or snapshot cannot be used, or the timings are wrong.
+    /// If a log, vote or snapshot cannot be used, or the timing settings are invalid.
     pub(crate) async fn start(
         me: NodeId,
         topology: Topology,
@@ -133,38 +132,38 @@ impl Groups {
         }))
     }
 
-    /// This node.
+    /// Returns this node's id.
     #[must_use]
     pub fn me(&self) -> NodeId {
         self.me
     }
 
-    /// The timings and bounds in force.
     #[must_use]
     pub fn config(&self) -> &GroupsConfig {
         &self.config
     }
 
-    /// All members read changes of this format version. One of an earlier release that comes later ends, and says that it
-    /// must be upgraded.
+    /// Records that all members can read this format version. A node of an older release that starts later exits with a
+    /// request to upgrade.
     pub fn note_read_by_all(&self, version: u8) {
         self.read_by_all.fetch_max(version, Ordering::Relaxed);
     }
 
-    /// Whether changes of this format version may be written to partitions: every member reads them, and no way back is to be
-    /// kept open.
+    /// Returns true if this format version may be written to partitions: every member can read it, and it does not
+    /// prevent a rollback that must remain possible.
     #[must_use]
     pub fn writes(&self, version: u8) -> bool {
         if version >= SECTIONS_FORMAT_VERSION {
             return version <= self.adopted_format.load(Ordering::SeqCst);
         }
-        // Right after a start no member has reported its version yet, but the log shows it.
+        // Right after startup no member has reported its version yet, but the log shows which version is in use.
         version <= self.format_version_max()
             && (version <= self.read_by_all.load(Ordering::Relaxed)
                 || version <= self.cluster.replica.read().state.format_version_in_use())
     }
 
-    /// The newest format version that this node is willing to write. Once inbox groups are founded, there is no way back to keep.
+    /// Returns the newest format version that this node agrees to write. Once inbox groups exist, a rollback is
+    /// impossible, so the result is at least the version in use.
     pub(crate) fn format_version_max(&self) -> u8 {
         let configured = self.config.format_version_max.min(CLUSTER_FORMAT_VERSION);
         let in_use = self.adopted_format.load(Ordering::SeqCst).max(INBOX_FORMAT_VERSION);
@@ -181,16 +180,17 @@ impl Groups {
         self.adopted_format.fetch_max(version, Ordering::SeqCst);
     }
 
-    /// The last entry of each log that the node is known to have had, of the groups that are led here.
+    /// Returns the match index of `node` in each group that this node leads.
     #[must_use]
     pub fn matched_by(&self, node: NodeId) -> BTreeMap<GroupId, u64> {
         let matched = |handle: Arc<GroupHandle>| Some((handle.id(), handle.matched_by(node)?));
         self.handles().into_iter().filter_map(matched).collect()
     }
 
-    /// Whether presence queries are answered. Until a restore is complete, a part of the clients may be missing.
+    /// Returns an error if this node must not answer presence queries. During a restore, for example, some clients may
+    /// be missing.
     pub(crate) fn answering(&self) -> Result<(), StatusError> {
-        // Peers could answer, but the users and policies known here may be out of date.
+        // Peers could answer the query, but this node's users and policies may be out of date.
         if !self.cluster.handle.is_active() {
             return Err(StatusError::NoQuorum);
         }
@@ -198,12 +198,12 @@ impl Groups {
         if refuses { Err(StatusError::NotReady) } else { Ok(()) }
     }
 
-    /// Refuses all presence queries from now on.
+    /// Rejects all presence queries from now on.
     pub fn stop_answering(&self) {
         self.halted.store(true, Ordering::SeqCst);
     }
 
-    /// Waits until the leader of a group turns out to lack entries that are applied here, and returns the group.
+    /// Waits until a group's leader is found to lack entries that this node has applied, and returns that group.
     pub async fn until_diverged(&self) -> GroupId {
         let mut diverged = self.diverged.subscribe();
         loop {
@@ -220,50 +220,48 @@ impl Groups {
         self.diverged.send_modify(|first| *first = first.or(Some(group)));
     }
 
-    /// Brings [`Self::answering`] up to date with the cluster state.
+    /// Updates the restore flag for [`Self::answering`] from the cluster state.
     pub(crate) fn follow_restore(&self) {
         let state = &self.cluster.replica.read().state;
         let awaits = self.config.await_restore && state.restore().is_none();
         self.restoring.store(awaits || state.is_restoring(), Ordering::SeqCst);
     }
 
-    /// What owners have heard of the ends of their claims.
+    /// Returns the ended claims whose owners have confirmed the end.
     pub(crate) fn endings(&self) -> &HeardEndings {
         &self.endings
     }
 
-    /// Which nodes are surely alive.
     #[must_use]
     pub fn living(&self) -> &Living {
         &self.living
     }
 
-    /// The links to the peers.
     #[must_use]
     pub fn mesh(&self) -> &Arc<dyn PeerLinks> {
         &self.mesh
     }
 
-    /// The cluster group.
+    /// Returns the cluster group.
     #[must_use]
     pub fn cluster(&self) -> &Group<ClusterState> {
         &self.cluster
     }
 
-    /// The partition groups that have a replica here, as they are now.
+    /// Returns the partitions that currently have a replica on this node.
     #[must_use]
     pub fn hosted(&self) -> Arc<BTreeMap<PartitionId, Arc<Hosted>>> {
         self.hosted.load_full()
     }
 
-    /// The replica of a partition here, whether or not it takes part in answering.
+    /// Returns the local replica of a partition, even if it cannot serve reads.
     #[must_use]
     pub fn replica_of(&self, partition: PartitionId) -> Option<Arc<Hosted>> {
         self.hosted.load().get(&partition).cloned()
     }
 
-    /// The replica of a partition here, if questions are to be answered from it: it votes, so it keeps up, and it is to
-    /// stay. One that still learns, is suspended, or is on its way out, would only make the question wait.
+    /// Returns the local replica of a partition if it can serve reads: it is an active voter and remains placed on this
+    /// node. A learner, a suspended replica or one that is being moved away would only delay the query.
     #[must_use]
     pub fn answering_replica_of(&self, partition: PartitionId) -> Option<Arc<Hosted>> {
         self.replica_of(partition).filter(|hosted| self.answers_from(hosted.handle()))
@@ -275,7 +273,7 @@ impl Groups {
         replicas.is_some_and(|replicas| replicas.contains(&self.me)) && handle.votes() && handle.is_active()
     }
 
-    /// Notes that a partition has a replica here from now on.
+    /// Registers a partition replica that has been opened.
     pub(crate) fn opened(&self, partition: PartitionId, hosted: &Arc<Hosted>) {
         self.hosted.rcu(|present| {
             let mut next = BTreeMap::clone(present);
@@ -284,7 +282,7 @@ impl Groups {
         });
     }
 
-    /// Takes a partition's replica out of use.
+    /// Unregisters a partition replica and returns it.
     pub(crate) fn taken_out(&self, partition: PartitionId) -> Option<Arc<Hosted>> {
         let before = self.hosted.rcu(|present| {
             let mut next = BTreeMap::clone(present);
@@ -294,36 +292,32 @@ impl Groups {
         before.get(&partition).cloned()
     }
 
-    /// Where the replicas are.
     #[must_use]
     pub fn topology(&self) -> Arc<Topology> {
         self.topology.load_full()
     }
 
-    /// Replaces what is known of names and replicas.
     pub(crate) fn set_topology(&self, topology: Topology) {
         self.topology.store(Arc::new(topology));
     }
 
-    /// The partition of a client id.
     #[must_use]
     pub fn partition_of(&self, client_id: &ClientId) -> PartitionId {
         partition_of(client_id.as_str(), self.topology.load().partitions)
     }
 
-    /// The name of a member.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> Option<NodeName> {
         self.topology.load().names.get(&node).cloned()
     }
 
-    /// Whether a member has an incarnation that is not retired, as far as is known here.
+    /// Returns true if, according to the local cluster state, the member has an incarnation that is not retired.
     #[must_use]
     pub fn serves(&self, node: NodeId) -> bool {
         self.cluster.replica.read().state.members().get(&node).is_some_and(|member| member.alive().is_some())
     }
 
-    /// The handle of a group with a replica here.
+    /// Returns the handle of a group, if it has a replica on this node.
     #[must_use]
     pub fn handle(&self, group: GroupId) -> Option<Arc<GroupHandle>> {
         match (group.as_partition(), group.as_inboxes()) {
@@ -333,7 +327,7 @@ impl Groups {
         }
     }
 
-    /// Sees how far the replica of a group has come here.
+    /// Subscribes to the applied position of a group's local replica.
     #[must_use]
     pub fn watch(&self, group: GroupId) -> Option<watch::Receiver<Position>> {
         match (group.as_partition(), group.as_inboxes()) {
@@ -343,7 +337,7 @@ impl Groups {
         }
     }
 
-    /// Every group with a replica here, the cluster group first.
+    /// Returns the handles of all groups with a replica on this node, starting with the cluster group.
     #[must_use]
     pub fn handles(&self) -> Vec<Arc<GroupHandle>> {
         let (hosted, inboxes) = (self.hosted.load(), self.inboxes.load());
@@ -352,12 +346,13 @@ impl Groups {
         std::iter::once(Arc::clone(&self.cluster.handle)).chain(partitions).chain(inboxes).collect()
     }
 
-    /// Whom to ask first about a group: its leader by this node's belief, else one replica after the other. `None`
-    /// while a replica here knows no leader.
+    /// Returns the node that should receive a request for a group: the known leader, or else each replica in turn.
+    /// Returns `None` while a readable local replica knows no leader.
     #[must_use]
     pub fn whom_to_ask(&self, group: GroupId) -> Option<NodeId> {
         let Some(partition) = group.placed_with() else {
-            // Fed by nobody yet, or no more: any other member knows who leads.
+            // If this node does not currently receive the cluster group's log, any other member can identify the
+            // leader.
             let others = || self.topology.load().names.keys().copied().filter(|node| *node != self.me).collect();
             return self.cluster.handle.leader().or_else(|| self.one_of(others()));
         };
@@ -375,13 +370,13 @@ impl Groups {
         self.one_of(others)
     }
 
-    /// One after the other, over all calls.
+    /// Picks a node in round-robin order. All callers share one counter.
     fn one_of(&self, nodes: Vec<NodeId>) -> Option<NodeId> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         nodes.get(turn % nodes.len().max(1)).copied()
     }
 
-    /// Notes who leads a group that is not answered from a replica here; `None` to forget it.
+    /// Sets the leader hint of a group without a readable local replica. `None` clears the hint.
     pub fn note_leader(&self, group: GroupId, leader: Option<NodeId>) {
         if let Some(hint) = self.hints.get(&group) {
             hint.store(leader.map_or(0, |l| l.0), Ordering::Relaxed);
@@ -396,13 +391,13 @@ impl Groups {
 
 /// Inbox groups.
 impl Groups {
-    /// Whether the cluster has inbox groups, as far as is known here. Once true, it stays so.
+    /// Returns true if this node knows that the cluster has inbox groups. The result never changes back to false.
     #[must_use]
     pub fn inboxes_founded(&self) -> bool {
         self.inboxes_founded.load(Ordering::SeqCst)
     }
 
-    /// Waits until [`Self::inboxes_founded`].
+    /// Waits until [`Self::inboxes_founded`] is true.
     pub async fn until_inboxes_founded(&self) {
         let mut watch = self.cluster.replica.watch();
         while self.cluster.replica.read().state.inbox_groups().is_none() {
@@ -412,30 +407,30 @@ impl Groups {
         self.inboxes_founded.store(true, Ordering::SeqCst);
     }
 
-    /// All inbox groups of the cluster; none until they are founded.
+    /// Returns all inbox groups of the cluster. There are none until they are bootstrapped.
     pub fn inbox_groups(&self) -> impl Iterator<Item = InboxGroup> + use<> {
         InboxGroup::all(if self.inboxes_founded() { self.topology.load().partitions } else { 0 })
     }
 
-    /// The inbox groups that have a replica here, as they are now.
+    /// Returns the inbox groups that currently have a replica on this node.
     #[must_use]
     pub fn hosted_inboxes(&self) -> Arc<BTreeMap<InboxGroup, Arc<HostedInboxes>>> {
         self.inboxes.load_full()
     }
 
-    /// The replica of an inbox group here, whether or not it takes part in answering.
+    /// Returns the local replica of an inbox group, even if it cannot serve reads.
     #[must_use]
     pub fn inbox_replica(&self, group: InboxGroup) -> Option<Arc<HostedInboxes>> {
         self.inboxes.load().get(&group).cloned()
     }
 
-    /// As [`Self::answering_replica_of`], of an inbox group.
+    /// Like [`Self::answering_replica_of`], for an inbox group.
     #[must_use]
     pub fn answering_inbox_replica(&self, group: InboxGroup) -> Option<Arc<HostedInboxes>> {
         self.inbox_replica(group).filter(|hosted| self.answers_from(hosted.handle()))
     }
 
-    /// Puts a replica into use, or takes it out.
+    /// Registers an inbox group's replica, or unregisters it if `hosted` is `None`.
     fn set_inbox_replica(&self, group: InboxGroup, hosted: Option<&Arc<HostedInboxes>>) {
         self.inboxes.rcu(|present| {
             let mut next = BTreeMap::clone(present);

@@ -1,7 +1,7 @@
-//! openraft's messages over the mesh: the sending side.
+//! Sends openraft's messages over the mesh.
 //!
-//! Every call is bounded: by the time openraft gives it, and entries by one of our own. The highest commit position ever sent is noted before it
-//! leaves: read points rest on it (`read_point`).
+//! Every call has openraft's timeout, except that appends with entries get a longer one. The highest commit index is
+//! recorded before it is sent, because read points depend on it (`read_point`).
 //!
 //! Each request and reply ends with the sender's reading of the group's clock. Earlier releases ignore those bytes.
 
@@ -35,25 +35,24 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Longest time a snapshot may take on its way.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(120);
 
-/// What all clients of one group share with its handle.
+/// State shared between a group's handle and all of its peer clients.
 #[derive(Default)]
 pub(crate) struct Outbound {
     commit_sent: AtomicU64,
     muted_term: watch::Sender<Option<u64>>,
-    /// This node cannot write: no append leaves, of any term.
+    /// True while this node cannot write to disk. No append of any term is sent then.
     suspended: AtomicBool,
 }
 
 impl Outbound {
-    /// The highest commit position this node ever sent as a leader: no follower of its term knows a higher one.
+    /// Returns the highest commit index that this node has sent as leader. No follower in its term knows a higher one.
     pub(crate) fn commit_sent(&self) -> u64 {
         self.commit_sent.load(Ordering::SeqCst)
     }
 
-    /// Holds the appends of this term back, or none. True when that is a change.
+    /// Pauses the appends of `term`, or resumes appends if it is `None`. Returns true if the setting changed.
     pub(crate) fn mute(&self, term: Option<u64>) -> bool {
         self.muted_term.send_if_modified(|muted| std::mem::replace(muted, term) != term)
     }
@@ -74,7 +73,7 @@ impl Outbound {
     }
 }
 
-/// Makes the clients of one group.
+/// Creates the peer clients of one group.
 pub(crate) struct Network {
     pub(crate) mesh: Arc<dyn PeerLinks>,
     pub(crate) me: NodeId,
@@ -92,7 +91,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             me: self.me,
             target: NodeId(target),
             group: self.group,
-            // Appends of one group to one peer keep their order on the way; heartbeats may overtake.
+            // A lane keeps the appends of one group to one peer in order. Heartbeats may overtake them.
             lane: self.group.0 + 1,
             outbound: Arc::clone(&self.outbound),
             clock: Arc::clone(&self.clock),
@@ -104,7 +103,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// One group's messages to one peer.
+/// Sends one group's Raft messages to one peer.
 #[derive(Clone)]
 pub(crate) struct PeerClient {
     mesh: Arc<dyn PeerLinks>,
@@ -116,7 +115,7 @@ pub(crate) struct PeerClient {
     clock: Arc<GroupClock>,
 }
 
-/// The head of a snapshot call: everything but the data.
+/// The header of a snapshot transfer, which contains everything except the snapshot data.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SnapshotHead {
     pub(crate) vote: Vote,
@@ -171,7 +170,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let within = if rpc.entries.is_empty() { option.hard_ttl() } else { option.hard_ttl().max(APPEND_WITHIN) };
         if !self.outbound.may_send(rpc.vote.leader_id.term, within).await {
             return Err(self.failure(
-                CallError::Unreachable("no majority answers, or this node cannot write".to_owned()),
+                CallError::Unreachable(
+                    "appends are paused: no majority responds, or this node cannot write to its disk".to_owned(),
+                ),
                 RPCTypes::AppendEntries,
                 within,
             ));

@@ -1,9 +1,9 @@
-//! What counts as a quorum, in joint configurations too.
+//! Decides whether a set of voters is a quorum, including in joint configurations.
 
 use rollcall_types::NodeId;
 use std::collections::BTreeSet;
 
-/// Whether the confirmed voters are a majority of each set.
+/// Returns true if `confirmed` contains a majority of each voter set.
 pub(crate) fn is_quorum(voter_sets: &[BTreeSet<NodeId>], confirmed: &BTreeSet<NodeId>) -> bool {
     !voter_sets.is_empty()
         && voter_sets.iter().all(|set| set.intersection(confirmed).count() * 2 > set.len() && !set.is_empty())

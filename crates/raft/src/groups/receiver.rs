@@ -1,4 +1,4 @@
-//! openraft's messages over the mesh: the receiving side.
+//! Receives openraft's messages from the mesh.
 
 use crate::groups::{divergence::contradicts, group::GroupHandle, network::SnapshotHead};
 use bytes::Bytes;
@@ -8,10 +8,11 @@ use rollcall_storage::{Snapshot, SnapshotMeta, TypeConfig};
 use serde::{Serialize, de::DeserializeOwned};
 
 impl GroupHandle {
-    /// Answers one Raft message of a peer.
+    /// Handles one Raft message from a peer.
     ///
     /// # Errors
-    /// A sentence for the peer's log when the message cannot be read, or Raft has ended or is suspended here.
+    /// A message for the peer's log, if the request cannot be decoded or the local Raft instance is stopped or
+    /// suspended.
     pub(crate) async fn receive(
         &self,
         kind: Kind,
@@ -26,11 +27,11 @@ impl GroupHandle {
             Kind::RaftVote => self.answer(self.raft.vote(self.check_candidate(self.read(request)?)?).await),
             Kind::RaftPreVote => self.answer(self.raft.pre_vote(self.check_candidate(self.read(request)?)?).await),
             Kind::RaftTransferLeader => self.answer(self.raft.handle_transfer_leader(self.read(request)?).await),
-            other => Err(format!("{other:?} is no message of raft")),
+            other => Err(format!("{other:?} is not a Raft message")),
         }
     }
 
-    /// Rejects a leader whose log contradicts what is applied here, and reports the divergence.
+    /// Rejects a leader whose log contradicts the entries that this node has applied, and reports the divergence.
     fn check_leader(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -39,19 +40,16 @@ impl GroupHandle {
         let Some(applied) = self.raft.data_metrics().borrow_watched().last_applied else { return Ok(request) };
         let mut sent = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
         match sent.find(|id| contradicts(applied, *id)) {
-            // A deposed leader may lack what a later one has committed.
+            // A deposed leader may legitimately lack entries that a later leader has committed.
             Some(id) if request.vote.leader_id.term >= self.saved_term() => {
                 on_divergence();
-                Err(format!("the leader's entry {id} contradicts entry {applied}, which is applied here"))
+                Err(format!("the leader's entry {id} contradicts entry {applied}, which this node has applied"))
             }
             _ => Ok(request),
         }
     }
 
-    /// Installs a snapshot that a leader sent whole.
-    ///
-    /// # Errors
-    /// As for [`Self::receive`].
+    /// Installs a complete snapshot from a leader. Fails in the same cases as [`Self::receive`].
     pub(crate) async fn receive_snapshot(&self, head: &[u8], data: Bytes) -> Result<Bytes, String> {
         self.check_active()?;
         let head: SnapshotHead = self.read(head)?;

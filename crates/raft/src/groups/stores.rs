@@ -1,10 +1,8 @@
-//! What a group keeps beyond the life of the process, as this crate asks for it: a log, and snapshots. The store of
-//! `storage` gives both; a simulation may give others.
+//! The traits for a group's durable log and snapshots, and the code that starts openraft on top of them. The `storage`
+//! crate implements both, and a simulation can substitute its own.
 //!
-//! What belongs here: the seam, and starting openraft over it. What does not: how anything is stored.
-//!
-//! openraft is compiled for the type of the log under it, which takes longer than all else in this crate. So nothing
-//! generic leads from outside to where it starts: it would be compiled once more in every crate that starts a node.
+//! openraft is generic over the log type, and compiling it takes longer than the rest of this crate. No generic public
+//! function may therefore lead to the code that starts it, or every crate that starts a node would compile it again.
 
 use crate::{
     groups::network::Network,
@@ -26,76 +24,68 @@ use std::{io, ops::Range, sync::Arc};
 
 /// The logs and snapshots of a node's groups.
 pub trait Stores: Send + Sync + 'static {
-    /// The log of a group.
     type Log: RaftLogStorage<TypeConfig> + SavedTerm + Archive + Clone;
-    /// The snapshots of a group.
     type Snapshots: Snapshots;
 
-    /// What is kept of a group; empty if it is new.
-    ///
-    /// # Errors
-    /// A sentence, when it cannot be used.
+    /// Opens a group's log and snapshots, which are empty for a new group.
     fn open(&self, group: GroupId) -> Result<(Self::Log, Self::Snapshots), String>;
 
-    /// The groups of which something is kept.
+    /// Returns the groups that have stored data.
     fn known(&self) -> Vec<GroupId>;
 
-    /// See [`Store::erase`]. By default everything is kept.
+    /// Erases a replica's data; see [`Store::erase`]. The default implementation erases nothing.
     fn erase(&self, _group: GroupId) -> BoxFuture<'_, io::Result<bool>> {
         Box::pin(std::future::ready(Ok(false)))
     }
 
-    /// See [`Store::last_erased`].
-    ///
-    /// # Errors
-    /// A sentence, when it cannot be read.
+    /// Returns the last entry of the group's erased replica, if any; see [`Store::last_erased`].
     fn last_erased(&self, _group: GroupId) -> Result<Option<LogId>, String> {
         Ok(None)
     }
 
-    /// Where the clocks of the groups are kept across a restart, if anywhere.
+    /// Returns the file that stores the groups' clocks across restarts, if any.
     fn clock_file(&self) -> Option<ClockFile> {
         None
     }
 
-    /// Whether writes succeed. Never blocks.
+    /// Returns the health of the disk. Never blocks.
     fn disk(&self) -> DiskStatus;
 }
 
-/// The state of the disk under a node's logs.
+/// The health of the disk that holds a node's logs.
 #[derive(Clone, Debug)]
 pub struct DiskStatus {
-    /// See [`Store::health`].
+    /// The store's first failure, if any; see [`Store::health`].
     pub failure: Option<String>,
-    /// See [`Store::oldest_write`].
+    /// Identifies the oldest write in progress; see [`Store::oldest_write`].
     pub oldest_write: Option<u64>,
 }
 
-/// The promise that read points rest on; see [`LogStore::saved_term`].
+/// Provides the saved term, on which read points depend; see [`LogStore::saved_term`].
 pub trait SavedTerm: Send + Sync + 'static {
-    /// The highest term of which this node ever began to save a vote.
+    /// Returns the highest term of a vote that this node has started to save.
     fn saved_term(&self) -> u64;
 }
 
-/// What the log of an inbox group keeps for the sake of messages, even of purged entries.
+/// Access to the messages in an inbox group's log, including those in purged entries.
 #[async_trait]
 pub trait Archive: Send + Sync + 'static {
-    /// See [`LogStore::read_kept`].
+    /// Reads an entry's excerpt, or else the entry itself; see [`LogStore::read_kept`].
     async fn read_kept(&self, index: u64) -> io::Result<Option<Kept>>;
-    /// See [`LogStore::save_excerpts`].
+    /// Saves excerpts and waits until all earlier writes are durable; see [`LogStore::save_excerpts`].
     async fn save_excerpts(&self, excerpts: Vec<(u64, Bytes)>) -> io::Result<()>;
-    /// See [`LogStore::has_excerpt`].
+    /// Returns true if an excerpt of the entry is durable.
     fn has_excerpt(&self, index: u64) -> bool;
-    /// See [`LogStore::archived`].
+    /// Lists the index and size of archived entries, starting at `from`; see [`LogStore::archived`].
     fn archived(&self, from: u64, most: usize) -> Vec<(u64, u64)>;
-    /// See [`LogStore::release`].
+    /// Removes these entries from the archive; see [`LogStore::release`].
     fn release(&self, indexes: &[u64]);
 }
 
-/// The entries of a log that nobody writes.
+/// Reads the entries of a log that is not being written.
 #[async_trait]
 pub(crate) trait StoredLog {
-    /// Those of the range that there are, in order.
+    /// Returns the entries that exist in the range, in order.
     async fn entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>>;
 }
 
@@ -181,8 +171,8 @@ impl Archive for LogStore {
     }
 }
 
-/// The snapshots of an inbox group. An entry may be applied before this node's disk has it, and a snapshot that outlived
-/// such an entry would name messages that are not here. So each waits for the log.
+/// Saves an inbox group's snapshots only after its log is durable. An entry may be applied before it is on this node's
+/// disk. If a crash lost that entry but not the snapshot, the snapshot would refer to missing messages.
 struct AfterLog<S: Stores> {
     log: S::Log,
     snapshots: S::Snapshots,
@@ -200,15 +190,15 @@ impl<S: Stores> Snapshots for AfterLog<S> {
     }
 }
 
-/// A running Raft instance and its log's promise.
+/// A running Raft instance and the source of its saved term.
 pub(crate) type Started = (Raft<TypeConfig, Machine>, Arc<dyn SavedTerm>);
 
-/// Whatever [`Stores`] there are.
+/// A type-erased [`Stores`].
 #[derive(Clone)]
 pub struct AnyStores(pub(crate) Arc<dyn StartRaft>);
 
 impl AnyStores {
-    /// Others than a node's own.
+    /// Wraps a custom implementation, such as a simulated store.
     #[must_use]
     pub fn of(stores: Arc<impl Stores>) -> AnyStores {
         AnyStores(stores)
@@ -216,29 +206,24 @@ impl AnyStores {
 }
 
 impl From<Arc<Store>> for AnyStores {
-    // So small a function is compiled where it is called, and all of openraft with it.
+    // Otherwise this small function would be compiled in the calling crate, together with all of openraft.
     #[inline(never)]
     fn from(store: Arc<Store>) -> AnyStores {
         AnyStores(store)
     }
 }
 
-/// Starts openraft over whatever [`Stores`] there are, so that nothing above depends on which.
+/// An object-safe form of [`Stores`] that starts openraft, so that callers do not depend on the store's type.
 #[async_trait]
 pub(crate) trait StartRaft: Send + Sync + 'static {
-    /// See [`Stores::known`].
     fn known_groups(&self) -> Vec<GroupId>;
 
-    /// See [`Stores::erase`].
     async fn erase_group(&self, group: GroupId) -> io::Result<bool>;
 
-    /// See [`Stores::last_erased`].
     fn last_erased_of(&self, group: GroupId) -> Result<Option<LogId>, String>;
 
-    /// See [`Stores::clock_file`].
     fn file_for_clocks(&self) -> Option<ClockFile>;
 
-    /// See [`Stores::disk`].
     fn disk_status(&self) -> DiskStatus;
 
     fn archive(&self, group: GroupId) -> Result<Arc<dyn Archive>, String>;
@@ -289,7 +274,7 @@ impl<S: Stores> StartRaft for S {
     ) -> Result<Started, String> {
         let (log, snapshots) = self.open(group)?;
         let config = match group.as_inboxes() {
-            // openraft counts entries. An inbox group takes snapshots and purges by bytes, itself.
+            // openraft counts entries, so an inbox group triggers its own snapshots and purges, based on bytes.
             Some(_) => {
                 Config { snapshot_policy: SnapshotPolicy::Never, max_in_snapshot_log_to_keep: u64::MAX, ..config }
             }

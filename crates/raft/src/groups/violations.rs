@@ -1,7 +1,7 @@
-//! The promises about a group's state, watched on this node: a broken one is counted, logged once, and keeps the node
-//! from being ready.
+//! Monitors the invariants of each group's state on this node. A violation is counted, logged once, and makes the node
+//! not ready.
 //!
-//! What does not belong here: the promises themselves (`presence::invariants`, `cluster::invariants`).
+//! The invariants are defined in `presence::invariants` and `cluster::invariants`.
 
 use crate::{
     metrics::INVARIANT_VIOLATIONS,
@@ -13,16 +13,15 @@ use rollcall_presence::invariants::{self as partition_invariants, InvariantWatch
 use rollcall_types::GroupId;
 use std::collections::BTreeSet;
 
-/// The promises that were seen broken in one group.
+/// The invariants that one group has violated.
 pub(crate) struct Violations {
     group: GroupId,
     broken: Mutex<BTreeSet<&'static str>>,
 }
 
 impl Violations {
-    /// None yet.
     pub(crate) fn new(group: GroupId) -> Self {
-        // Counters that stand at zero from the start let an alert distinguish "none" from "not looked".
+        // The counters start at zero, so that an alert can distinguish "no violations" from "not checked".
         let partition = partition_invariants::ALL.iter().map(|(name, _)| *name);
         for name in partition.chain(cluster_invariants::ALL) {
             count(name, 0);
@@ -30,17 +29,17 @@ impl Violations {
         Violations { group, broken: Mutex::default() }
     }
 
-    /// Counts a violation. The first one of each invariant is logged; its detail may name a client, so it is logged below
-    /// info level and nowhere else.
+    /// Counts a violation, and logs an error for the first violation of each invariant. The detail may identify a
+    /// client, so it is logged only at debug level.
     fn found(&self, invariant: &'static str, detail: &str) {
         count(invariant, 1);
         if self.broken.lock().insert(invariant) {
             tracing::error!(group = %self.group, invariant, "an invariant is violated");
         }
-        tracing::debug!(group = %self.group, invariant, detail, "violation of an invariant");
+        tracing::debug!(group = %self.group, invariant, detail, "invariant violation details");
     }
 
-    /// What readiness says of the group; `None` while all promises hold.
+    /// Describes the violations for the readiness check. Returns `None` if all invariants hold.
     pub(crate) fn sentence(&self) -> Option<String> {
         let broken = self.broken.lock();
         let names: Vec<&str> = broken.iter().copied().collect();
@@ -56,25 +55,25 @@ fn count(invariant: &'static str, violations: u64) {
     metrics::counter!(INVARIANT_VIOLATIONS, "invariant" => invariant).increment(violations);
 }
 
-/// Watches a partition. A state that came with a snapshot, or takes over a backup, did not grow out of the one
-/// before: there the watch begins anew.
+/// Checks a partition's invariants. The checks restart after a snapshot or a backup is restored, because the new state
+/// does not derive from the previous one.
 pub(crate) struct PartitionWatch {
     watch: InvariantWatch,
     restored: (u64, Option<u32>),
 }
 
-/// Grows when the state is replaced by a snapshot, or takes over a part of a backup.
+/// Returns a value that changes whenever a snapshot or a part of a backup is restored.
 fn restored(applied: &Applied<Partition>) -> (u64, Option<u32>) {
     (applied.restored(), applied.state.restored.map(|progress| progress.next()))
 }
 
 impl PartitionWatch {
-    /// Watches from this state on.
+    /// Starts checking from the given state.
     pub(crate) fn new(applied: &Applied<Partition>) -> Self {
         PartitionWatch { watch: InvariantWatch::new(&applied.state.presence), restored: restored(applied) }
     }
 
-    /// Checks what changed since the last look.
+    /// Checks the changes since the previous call.
     pub(crate) fn look(&mut self, applied: &Applied<Partition>, violations: &Violations) {
         if self.restored != restored(applied) {
             *self = PartitionWatch::new(applied);
@@ -85,7 +84,7 @@ impl PartitionWatch {
     }
 }
 
-/// Watches the cluster group, as [`PartitionWatch`] does a partition.
+/// Like [`PartitionWatch`], for the cluster group.
 #[derive(Default)]
 pub(crate) struct ClusterWatch {
     watch: cluster_invariants::Watch,
@@ -93,7 +92,7 @@ pub(crate) struct ClusterWatch {
 }
 
 impl ClusterWatch {
-    /// Checks the state where a command was applied since the last look, and the way to it.
+    /// Checks the state and the transition to it, if a command was applied since the previous call.
     pub(crate) fn look(&mut self, applied: &Applied<ClusterState>, violations: &Violations) {
         if self.restored != applied.restored() {
             *self = ClusterWatch { restored: applied.restored(), ..ClusterWatch::default() };

@@ -1,42 +1,47 @@
-//! Timings and bounds of writing to inbox groups and reading from them.
+//! Timeouts and size limits for writing to and reading from inbox groups.
 
 use std::time::Duration;
 
-/// Most bytes of a batch, of an entry, and of a take. Something larger goes alone.
+/// The maximum size of a batch, a log entry or a transfer between groups. A larger item is sent on its own.
 pub(crate) const BATCH_BYTES_MAX: usize = 256 << 10;
-/// Most operations in one batch, and most messages in one take.
+/// The maximum number of operations in a batch, and of messages in a transfer between groups.
 pub(crate) const BATCH_OPERATIONS_MAX: usize = 4096;
-/// About so many places does one batch add to inboxes, going by the batch before. Readers wait while it is applied.
+/// The approximate maximum number of inbox insertions per batch, estimated from the previous batch. Readers are blocked
+/// while a batch is applied.
 pub(crate) const BATCH_PLACES_MAX: usize = 50_000;
-/// For so long a batch may join a round that has begun: one message reaches the lanes of its groups one after the other.
+/// How long after the start of a send round a batch may still join it. A message for several groups reaches their send
+/// queues one after another.
 pub(crate) const ROUND_OPEN_FOR: Duration = Duration::from_micros(250);
-/// Longest time for which the batches of a round hold up those of other groups.
+/// The maximum time for which the batches of one send round delay the batches for other groups.
 pub(crate) const ROUND_WITHIN: Duration = Duration::from_millis(8);
-/// Longest wait of a round for more operations.
+/// The maximum time that the next send round waits for more operations.
 pub(crate) const GATHER_WITHIN: Duration = Duration::from_millis(4);
-/// With so many it waits for no more.
+/// The next send round stops waiting for more operations once this many are queued.
 pub(crate) const GATHERED_ENOUGH: usize = 1024;
-/// The largest encoded step: more than the largest packet, and less than the mesh carries.
+/// The maximum size of an encoded step. It is above the largest MQTT packet and below the size limit of calls between
+/// nodes.
 pub(crate) const STEP_BYTES_MAX: usize = 24 << 20;
-/// Bytes that wait for one group, at a node or at another group, before its publishers wait.
+/// Publishers get backpressure once this many bytes are queued for one group, on a node or in another group.
 pub(crate) const WAITING_BYTES_MAX: usize = 64 << 20;
-/// Most steps that wait at a leader.
+/// The maximum number of proposed steps that are queued at a leader.
 pub(crate) const STEPS_WAITING_MAX: usize = 4096;
-/// Most entries of one group under way. With more, steps would rarely share an entry.
+/// The maximum number of log entries in flight per group. With a higher limit, steps would rarely be merged into one
+/// entry.
 pub(crate) const ENTRIES_UNDER_WAY_MAX: usize = 2;
-/// Bytes at which an answer ends. It may pass this by its last page.
+/// The size at which a response is cut off. The last page may take a response over this limit.
 pub(crate) const ANSWER_BYTES_MAX: usize = 2 << 20;
-/// Most asks answered by one read.
+/// The maximum number of page requests that one read serves.
 pub(crate) const ASKS_PER_READ_MAX: usize = 4096;
-/// A read that has taken this long, at a slow disk, answers no further asks.
+/// A read that has taken this long, for example on a slow disk, serves no further page requests.
 pub(crate) const READ_SLICE: Duration = Duration::from_millis(100);
-/// A read or a query ends in an error after this. An election fits in.
+/// The timeout of a read or query. It is long enough to outlast a leader election.
 pub(crate) const READ_WITHIN: Duration = Duration::from_secs(2);
-/// Longest wait for a change at one replica. A replica that is cut off goes unnoticed for as long.
+/// The maximum wait for a change at one replica. A disconnected replica goes unnoticed for this long.
 pub(crate) const CHANGE_WAIT: Duration = Duration::from_secs(1);
-/// Longest wait for the replica here to apply an entry, before the leader is asked.
+/// The maximum wait for the local replica to apply an entry before the read goes to the leader instead.
 pub(crate) const LAG_WAIT: Duration = Duration::from_millis(50);
-/// A replica here that lacks more entries is not read.
+/// The local replica does not serve reads if it lags by more entries than this.
 pub(crate) const LAG_ENTRIES_MAX: u64 = 64;
-/// How long a group keeps what another has taken, so that one entry removes many takes.
+/// The delay before a group removes messages that it has relayed to another group, so that one log entry removes many
+/// transfers.
 pub(crate) const RELAYED_AFTER: Duration = Duration::from_millis(100);

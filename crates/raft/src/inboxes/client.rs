@@ -1,4 +1,5 @@
-//! The inbox groups from any node: operations go through the lanes of the serving incarnation, questions to a replica.
+//! Gives any node access to the inbox groups. Operations go through the send queues of the serving incarnation, and
+//! queries go to a replica.
 
 use crate::{
     groups::Groups,
@@ -18,14 +19,14 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Implements [`InboxLog`] over the groups.
+/// Implements [`InboxLog`] on top of the Raft groups.
 pub struct InboxClient {
     groups: Arc<Groups>,
     reads: Vec<InboxReads>,
     serving: ArcSwapOption<Serving>,
 }
 
-/// The lanes of the incarnation that serves now.
+/// The send queues of the incarnation that currently serves clients.
 struct Serving {
     incarnation: Incarnation,
     lanes: Vec<Arc<Lane>>,
@@ -41,7 +42,7 @@ impl InboxClient {
         InboxClient { groups, reads, serving: ArcSwapOption::empty() }
     }
 
-    /// Begins to serve as this incarnation.
+    /// Starts the send queues for a new incarnation.
     pub fn begin(&self, owner: Owner) {
         let (stop, tasks, rounds) = (CancellationToken::new(), TaskTracker::new(), Arc::new(Rounds::new()));
         let open = |group| {
@@ -54,13 +55,13 @@ impl InboxClient {
         self.serving.store(Some(Arc::new(Serving { incarnation: owner.incarnation, lanes, stop, tasks })));
     }
 
-    /// Waits until no operation waits any more. `false` when the time is over first.
+    /// Waits until all queued operations have completed. Returns false on timeout.
     pub async fn settled(&self, within: Duration) -> bool {
         let lanes = self.serving.load().as_ref().map(|serving| serving.lanes.clone()).unwrap_or_default();
         tokio::time::timeout(within, join_all(lanes.into_iter().map(|lane| lane.until(Lane::is_empty)))).await.is_ok()
     }
 
-    /// Ends the incarnation: everything that waits is refused, and what is under way has an unknown outcome.
+    /// Stops the incarnation's send queues. Queued operations fail, and operations in flight have an unknown outcome.
     pub async fn end(&self) {
         if let Some(serving) = self.serving.swap(None) {
             serving.stop.cancel();
@@ -68,9 +69,9 @@ impl InboxClient {
         }
     }
 
-    /// Answers a peer's step or question.
+    /// Handles a proposal or a read request from a peer.
     pub(crate) async fn answer_peer(&self, kind: Kind, call: PeerCall) -> Result<Bytes, String> {
-        let unknown = || format!("group {} has no inboxes", call.group);
+        let unknown = || format!("group {} is not an inbox group", call.group);
         let group = GroupId(call.group).as_inboxes().ok_or_else(unknown)?;
         if kind == Kind::InboxPropose {
             return steps::answer_peer(&self.groups, group, &call.payload).await;
@@ -154,7 +155,8 @@ impl InboxLog for InboxClient {
 
     fn look_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {
         let Some(hosted) = self.groups.inbox_replica(group) else { return };
-        // Before an entry of its own term is applied, a leader's state may lack what others committed.
+        // Until a leader has applied an entry of its own term, its state may lack entries that earlier leaders
+        // committed.
         if hosted.handle().is_active() && hosted.handle().leading_term() == Some(hosted.replica().position().term) {
             let now = hosted.replica().now();
             look(&hosted.replica().read().state.state, now);

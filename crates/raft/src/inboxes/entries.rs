@@ -1,4 +1,4 @@
-//! An inbox group's leader: merges the steps that wait into log entries.
+//! Merges proposed steps into log entries on an inbox group's leader.
 
 use crate::{
     groups::hosted::HostedInboxes,
@@ -16,15 +16,16 @@ use rollcall_types::{ClusterTime, InboxGroup};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::{sync::mpsc, time::Instant};
 
-/// Writes the entries of one term. Never ends.
+/// Writes the log entries of one Raft term. Never returns.
 pub(crate) async fn run(hosted: &HostedInboxes, term: u64, limits: InboxLimits, queue: &mut mpsc::Receiver<Waiting>) {
     let commit_seconds = metrics::histogram!(COMMIT_SECONDS);
-    // In front of every entry until one is committed, so that no message meets the limits of another leader.
+    // Every entry starts with this leader's limits until one is committed, so that no message is subject to a previous
+    // leader's limits.
     let mut limits = Some(limits);
     let mut under_way = FuturesUnordered::new();
     let mut waiting: Vec<Waiting> = Vec::new();
     loop {
-        // Whoever gave up proposes the same again.
+        // Drop the steps whose proposers timed out. They will propose the same step again.
         waiting.retain(|step| !step.reply.is_closed());
         while under_way.len() < ENTRIES_UNDER_WAY_MAX {
             let congested = congested(hosted, &waiting);
@@ -45,7 +46,7 @@ pub(crate) async fn run(hosted: &HostedInboxes, term: u64, limits: InboxLimits, 
     }
 }
 
-/// The groups for which too much waits here already.
+/// Returns the target groups whose relay backlog in this group exceeds the limit.
 fn congested(hosted: &HostedInboxes, waiting: &[Waiting]) -> BTreeSet<InboxGroup> {
     if waiting.iter().all(|step| step.proposal.targets.is_empty()) {
         return BTreeSet::new();
@@ -54,7 +55,8 @@ fn congested(hosted: &HostedInboxes, waiting: &[Waiting]) -> BTreeSet<InboxGroup
     to_relay.into_iter().filter(|(_, bytes)| *bytes > WAITING_BYTES_MAX as u64).map(|(group, _)| group).collect()
 }
 
-/// Takes the steps of one entry. Steps may overtake each other, as nobody has two under way whose order matters.
+/// Removes and returns the steps for the next log entry. Steps may be reordered, because no proposer has two
+/// order-dependent steps in flight.
 fn next_steps(waiting: &mut Vec<Waiting>, congested: &BTreeSet<InboxGroup>) -> Vec<Waiting> {
     let mut bytes = 0;
     let goes = |step: &mut Waiting| {
@@ -68,7 +70,8 @@ fn next_steps(waiting: &mut Vec<Waiting>, congested: &BTreeSet<InboxGroup>) -> V
     waiting.extract_if(.., goes).collect()
 }
 
-/// Writes one entry and answers its steps. Returns how long that took, if it is committed.
+/// Writes one log entry and sends each step's outcome to its proposer. Returns the commit latency, or `None` on
+/// failure.
 async fn commit(
     hosted: &HostedInboxes,
     term: u64,
@@ -85,7 +88,7 @@ async fn commit(
     Some(begun.elapsed())
 }
 
-/// The bytes of a [`rollcall_inbox::Command`], without encoding its steps again.
+/// Builds an encoded [`rollcall_inbox::Command`] from steps that are already encoded.
 fn entry(now: ClusterTime, limits: Option<InboxLimits>, steps: &[Waiting]) -> Result<Vec<u8>, PayloadError> {
     let limit = limits.map(|limits| Step::Housekeeping(Housekeeping::Limit(limits)));
     let count = usize::from(limit.is_some()) + steps.len();

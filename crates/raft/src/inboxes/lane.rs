@@ -1,5 +1,6 @@
-//! The operations of one incarnation for one inbox group: sent in numbered batches, one after the other, each repeated
-//! unchanged until it is answered. `rounds.rs` says when a batch leaves.
+//! The send queue (or "lane") from one incarnation to one inbox group. Operations are sent in numbered batches, one
+//! batch at a time, and each batch is retried unchanged until its outcome is known. `rounds.rs` decides when a batch is
+//! sent.
 
 use crate::{
     groups::Groups,
@@ -19,12 +20,13 @@ use std::{collections::VecDeque, sync::Arc};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// Memory that a queued operation takes beside its bytes in an entry: its slot, its message's fields, its way back.
+/// The memory that a queued operation uses beyond its encoded size: the queue slot, the message's fields and the reply
+/// channel.
 const QUEUED_BYTES: usize = 384;
 
 type Reply = oneshot::Sender<Result<Outcome, InboxError>>;
 
-/// The queue to one group.
+/// The queue of operations that this node sends to one inbox group.
 pub(crate) struct Lane {
     rounds: Arc<Rounds>,
     queue: Mutex<Queue>,
@@ -35,7 +37,7 @@ pub(crate) struct Lane {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Queued>,
-    /// Of what waits, and of the batch under way.
+    /// The total size of the queued operations and of the batch in flight.
     bytes: usize,
     is_closed: bool,
 }
@@ -51,7 +53,7 @@ impl Lane {
         Lane { rounds, queue: Mutex::default(), filled: Notify::new(), settled: Notify::new() }
     }
 
-    /// Queues an operation. The way back is dropped when the incarnation is over.
+    /// Queues an operation. If the incarnation has ended, the reply channel is dropped instead.
     pub(crate) fn push(&self, operation: Operation, reply: Reply) {
         let bytes = operation.bytes();
         let mut queue = self.queue.lock();
@@ -76,7 +78,8 @@ impl Lane {
         self.queue.lock().bytes == 0
     }
 
-    /// Waits for [`Self::has_room`] or [`Self::is_empty`]. Both hold once the incarnation is over.
+    /// Waits until `holds` returns true. Pass [`Self::has_room`] or [`Self::is_empty`]; both are true once the
+    /// incarnation has ended.
     pub(crate) async fn until(self: Arc<Self>, holds: fn(&Self) -> bool) {
         loop {
             let settled = self.settled.notified();
@@ -87,7 +90,7 @@ impl Lane {
         }
     }
 
-    /// Sends until stopped, or until the group knows that the incarnation is over.
+    /// Sends batches until `stop` is cancelled or the group rejects the incarnation.
     pub(crate) async fn run(
         self: Arc<Self>,
         groups: Arc<Groups>,
@@ -116,9 +119,9 @@ impl Lane {
                     replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| drop(reply.send(Ok(outcome))));
                 }
                 Some(_) => {
-                    return tracing::warn!(%group, incarnation = %owner.incarnation, "an inbox group refuses this incarnation");
+                    return tracing::warn!(%group, incarnation = %owner.incarnation, "an inbox group rejected this incarnation");
                 }
-                // One operation that no entry can carry. It must not hold up those behind it.
+                // A single operation is too large for a log entry. Fail it, so that it does not block the queue.
                 None => replies.into_iter().for_each(|reply| drop(reply.send(Err(InboxError::Unavailable)))),
             }
             self.queue.lock().bytes -= bytes;
@@ -126,7 +129,8 @@ impl Lane {
         }
     }
 
-    /// Waits for an operation. True when a batch of so many is full already.
+    /// Waits until an operation is queued. Returns true if the queue already holds a full batch, by count (`most`) or
+    /// by size.
     async fn filled(&self, most: usize) -> bool {
         while self.queue.lock().waiting.is_empty() {
             self.filled.notified().await;
@@ -135,7 +139,8 @@ impl Lane {
         queue.waiting.len() >= most || queue.bytes >= BATCH_BYTES_MAX
     }
 
-    /// The operations of a batch, their ways back, and what they count in the queue.
+    /// Dequeues a batch. Returns its operations, their reply channels, and the bytes that they count towards the queue
+    /// limit.
     fn next_batch(&self, most: usize) -> (Vec<Operation>, Vec<Reply>, usize) {
         let waiting = &mut self.queue.lock().waiting;
         let (mut count, mut bytes) = (0, 0);
@@ -154,7 +159,8 @@ impl Lane {
     }
 }
 
-/// How many operations the next batch may have, if its messages enter as many inboxes as these did.
+/// Returns the operation limit for the next batch, assuming that its messages fan out to as many inboxes as in these
+/// outcomes.
 fn operations_after(outcomes: &[Outcome]) -> usize {
     let places = |outcome: &Outcome| if let Outcome::Queued(queued) = outcome { queued.inboxes as usize } else { 0 };
     let places: usize = outcomes.iter().map(places).sum();

@@ -1,6 +1,7 @@
-//! What an inbox group's leader does during its term: entries, relays, fences, limits, metrics.
+//! The tasks of an inbox group's leader: it writes log entries, relays messages, proposes fences and limits, and
+//! reports metrics.
 //!
-//! Nothing here outlives a term, and nothing wakes while the group and the cluster state stand still.
+//! All tasks end with the Raft term. None of them wakes up while the group and the cluster state are unchanged.
 
 use crate::{
     config::HOUSEKEEPING_EVERY,
@@ -19,10 +20,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// Shortest time between two warnings about one group.
+/// The minimum time between two "over half full" warnings for the same group.
 const HALF_FULL_WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Leads whenever the replica is elected, until the replica is closed or fails. Somebody must own it.
+/// Runs the leader tasks whenever this replica is the leader. Returns when the replica is closed or fails.
 pub(crate) async fn run(
     groups: Arc<Groups>,
     group: InboxGroup,
@@ -41,7 +42,7 @@ pub(crate) async fn run(
         let duties = async {
             match term {
                 Some(term) => lead(&groups, group, &hosted, term, &mut queue).await,
-                // Steps that came as the term ended are tried again elsewhere.
+                // Drop steps that arrived as the term ended. Their proposers retry at the new leader.
                 None => while queue.recv().await.is_some() {},
             }
         };
@@ -61,7 +62,7 @@ async fn lead(
     term: u64,
     queue: &mut mpsc::Receiver<Waiting>,
 ) {
-    // Only then do state and clock have all that earlier leaders committed.
+    // The state and the clock reflect all commits of earlier leaders only after an entry of this term is applied.
     if hosted.replica().watch().wait_for(|position| position.term >= term).await.is_err() {
         return;
     }
@@ -88,7 +89,8 @@ async fn housekeep(groups: &Groups, hosted: &HostedInboxes) {
     }
 }
 
-/// The fences of the cluster state and the limits and queue policy of this node, where the group lacks them.
+/// Returns the steps that the group still lacks: fences from the cluster state, and this node's limits and queue
+/// policy.
 fn missing(groups: &Groups, hosted: &HostedInboxes) -> Vec<Housekeeping> {
     let mut fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
     let has_policies = groups.cluster().replica.read().state.format_version_in_use() >= SECTIONS_FORMAT_VERSION;
@@ -100,7 +102,7 @@ fn missing(groups: &Groups, hosted: &HostedInboxes) -> Vec<Housekeeping> {
     fences.chain(limits.map(Housekeeping::Limit)).chain(policy.map(Housekeeping::Policy)).collect()
 }
 
-/// The group's metrics. Only its leader reports, so that sums over nodes count everything once.
+/// Reports the group's metrics. Only the leader reports them, so that a sum over all nodes counts each group once.
 struct Report<'a> {
     hosted: &'a HostedInboxes,
     counted: Counts,
@@ -127,8 +129,8 @@ impl Report<'_> {
                 group = %self.hosted.handle().id(),
                 bytes,
                 limit,
-                "an inbox group holds over half of its part of limits.inbox_bytes, so it keeps no new sessions and its longest \
-                 queues are full; raise the limit or delete sessions"
+                "an inbox group uses over half of its share of limits.inbox_bytes, so it stores no new \
+                 sessions and its longest queues are full; raise the limit or delete sessions"
             );
         }
     }

@@ -1,4 +1,5 @@
-//! Asking an inbox group's leader, wherever it is. A try is given up as soon as another node leads.
+//! Finds an inbox group's leader and sends it a request. An attempt is abandoned as soon as another node becomes the
+//! leader.
 
 use crate::{
     config::{READ_TRY, RETRY_PAUSE},
@@ -15,7 +16,8 @@ use rollcall_types::{GroupId, InboxGroup, NodeId};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::sleep;
 
-/// Tries until a leader answers; the caller sets the deadline. A try may wait for `waits` on purpose.
+/// Retries `try_at` until a leader responds; the caller must apply a timeout. `waits` is how long the leader may
+/// deliberately hold back its response (long polling).
 pub(crate) async fn ask_leader<T, F: Future<Output = Result<T, TurnedAway>>>(
     groups: &Groups,
     group: InboxGroup,
@@ -41,7 +43,7 @@ pub(crate) async fn ask_leader<T, F: Future<Output = Result<T, TurnedAway>>>(
                 return answer;
             }
             Err(TurnedAway::Elsewhere(leader)) => {
-                // Two nodes may name each other for a moment.
+                // Two nodes may briefly redirect to each other.
                 if named.is_some() {
                     sleep(RETRY_PAUSE).await;
                 }
@@ -57,7 +59,8 @@ pub(crate) async fn ask_leader<T, F: Future<Output = Result<T, TurnedAway>>>(
     }
 }
 
-/// The next leader that the replica here hears of, other than the one asked. What it believes now may be old.
+/// Waits until the local replica learns of a new leader other than `asked`. The leader that it knows now is ignored,
+/// because it may be stale.
 async fn elected(groups: &Groups, group: InboxGroup, asked: Option<NodeId>) -> NodeId {
     if let Some(handle) = groups.handle(GroupId::inboxes(group)) {
         let mut changes = handle.raft.server_metrics();
@@ -71,7 +74,8 @@ async fn elected(groups: &Groups, group: InboxGroup, asked: Option<NodeId>) -> N
     std::future::pending().await
 }
 
-/// Who leads in place of a node whose answer is overdue.
+/// Once the response from `asked` is overdue, polls the other replicas until one of them is the leader, and returns
+/// that node.
 async fn successor(groups: &Groups, group: InboxGroup, asked: NodeId, waits: Duration) -> NodeId {
     let mut pause = waits + READ_TRY;
     loop {
@@ -82,7 +86,8 @@ async fn successor(groups: &Groups, group: InboxGroup, asked: NodeId, waits: Dur
     }
 }
 
-/// After a pause, asks the other replicas for a read point. Only a leader with a quorum gives one.
+/// Waits for `pause`, then finds the leader by requesting a read point from the other replicas. Only a leader with a
+/// quorum returns one.
 async fn search(groups: &Groups, group: InboxGroup, asked: Option<NodeId>, pause: Duration) -> Option<NodeId> {
     sleep(pause).await;
     let (topology, partition) = (groups.topology(), group.placed_with());

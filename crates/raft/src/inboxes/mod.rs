@@ -1,4 +1,4 @@
-//! The inboxes of persistent sessions in the logs of the inbox groups.
+//! Replicates the inboxes of persistent sessions through the Raft logs of the inbox groups.
 
 pub(crate) mod bounds;
 pub(crate) mod client;

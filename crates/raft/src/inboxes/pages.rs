@@ -1,4 +1,4 @@
-//! Parts of inboxes from the replica here: the places from its state, the messages from its log.
+//! Reads pages of inboxes from the local replica. The log positions come from its state, and the messages from its log.
 
 use crate::{
     groups::hosted::HostedInboxes,
@@ -11,10 +11,10 @@ use rollcall_types::Message;
 use std::{io, sync::Arc};
 use tokio::time::Instant;
 
-/// What an item takes in an answer beside its message and its lists.
+/// The size of an item in a response, excluding its message and its lists.
 const ITEM_BYTES: usize = 32;
 
-/// Answers the first asks, and one at least.
+/// Serves the page requests in order until the size or time budget is used up. Serves at least one request.
 pub(crate) async fn read(hosted: &HostedInboxes, asks: &[Ask]) -> io::Result<Vec<Fetched>> {
     let until = Instant::now() + READ_SLICE;
     let (mut pages, mut bytes) = (Vec::with_capacity(asks.len()), 0);
@@ -22,7 +22,7 @@ pub(crate) async fn read(hosted: &HostedInboxes, asks: &[Ask]) -> io::Result<Vec
         let page = match page(hosted, ask).await {
             Ok(page) => page,
             Err(error) if pages.is_empty() => return Err(error),
-            // It is the first ask of the next read.
+            // The caller's next read starts with this request and gets the error then.
             Err(_) => break,
         };
         bytes += page.iter().flat_map(|page| &page.items).map(item_bytes).sum::<usize>();
@@ -34,7 +34,7 @@ pub(crate) async fn read(hosted: &HostedInboxes, asks: &[Ask]) -> io::Result<Vec
     Ok(pages)
 }
 
-/// Answers one ask. A number that it leaves out is finished.
+/// Serves one page request. If the page skips a message number, the inbox no longer needs that message.
 pub(crate) async fn page(hosted: &HostedInboxes, ask: &Ask) -> io::Result<Fetched> {
     let ask = Ask { bytes: ask.bytes.min(ANSWER_BYTES_MAX as u32), ..ask.clone() };
     let now = hosted.replica().now();
@@ -48,7 +48,8 @@ pub(crate) async fn page(hosted: &HostedInboxes, ask: &Ask) -> io::Result<Fetche
     look().map(|later| filled(page, messages, Some(&later))).transpose()
 }
 
-/// Puts the messages in their places. One that is gone must be unneeded in a later look at the same inbox.
+/// Replaces the log positions in a page with their messages. A missing message is an error unless `later`, a second
+/// read of the same inbox, shows that it is no longer needed.
 fn filled(
     page: Page<Place>,
     messages: Vec<Option<Arc<Message>>>,
@@ -64,7 +65,12 @@ fn filled(
             match later.map(|later| later.items.iter().find(|item| item.number == number)) {
                 Some(None) => continue,
                 Some(Some(Item { message: None, .. })) => {}
-                _ => return Err(io::Error::other(format!("a needed message of entry {} is not here", place.index))),
+                _ => {
+                    return Err(io::Error::other(format!(
+                        "a queued message in log entry {} is missing on this replica",
+                        place.index
+                    )));
+                }
             }
         }
         page.items.push(Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay });

@@ -1,4 +1,4 @@
-//! The way into an inbox group's log at its leader. `entries.rs` merges what is proposed.
+//! Accepts proposals for an inbox group's log on its leader. `entries.rs` merges them into log entries.
 
 use crate::{
     config::PROPOSE_TRY,
@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::{mpsc, oneshot};
 
-/// Why a node gave no answer as the leader.
+/// The reason why a node did not serve a request meant for the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TurnedAway {
-    /// Ask there.
+    /// The given node is the leader; the caller should retry there.
     Elsewhere(NodeId),
-    /// Try again. A step may have been applied.
+    /// The caller should retry. A proposed step may have been applied.
     Unavailable,
 }
 
@@ -31,23 +31,23 @@ impl TurnedAway {
     }
 }
 
-/// A step, encoded once for all tries and for its entry.
+/// A proposed step. It is encoded once, and the bytes are reused for all retries and for the log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proposal {
     pub(crate) encoded: Bytes,
-    /// The other groups that it has messages for.
+    /// The other groups to which the step's messages must be relayed.
     pub(crate) targets: BTreeSet<InboxGroup>,
-    /// The oldest format that can hold it.
+    /// The oldest format version that can represent the step.
     pub(crate) version: u8,
 }
 
 impl Proposal {
-    /// `None` when no entry could carry the step to the followers.
+    /// Encodes a step. Returns `None` if it is too large to replicate in a log entry.
     pub(crate) fn of(step: &Step) -> Option<Self> {
         Self::new(step, postcard::to_stdvec(step).ok()?.into())
     }
 
-    /// `None` unless the bytes are exactly one step: anything else in the log would stop every replica.
+    /// Returns `None` unless the bytes decode to exactly one step. Invalid bytes in the log would stop every replica.
     pub(crate) fn checked(encoded: Bytes) -> Option<Self> {
         let (step, []) = postcard::take_from_bytes(&encoded).ok()? else { return None };
         Self::new(&step, encoded)
@@ -55,7 +55,7 @@ impl Proposal {
 
     fn new(step: &Step, encoded: Bytes) -> Option<Self> {
         if encoded.len() > STEP_BYTES_MAX {
-            tracing::error!(bytes = encoded.len(), "a step is too large for the log of an inbox group");
+            tracing::error!(bytes = encoded.len(), "a proposal is too large for the log of an inbox group");
             return None;
         }
         let mut targets = BTreeSet::new();
@@ -71,26 +71,26 @@ impl Proposal {
     }
 }
 
-/// A proposal, and who waits for it. Dropping it says that the outcome is unknown.
+/// A proposal and the channel to its proposer. Dropping it tells the proposer that the outcome is unknown.
 pub(crate) struct Waiting {
     pub(crate) proposal: Proposal,
     pub(crate) reply: oneshot::Sender<StepOutcome>,
 }
 
-/// The way to an inbox group's proposer on this node.
+/// Submits proposals to the leader tasks of an inbox group on this node.
 pub(crate) struct InboxProposer {
     handle: Arc<GroupHandle>,
     steps: mpsc::Sender<Waiting>,
 }
 
 impl InboxProposer {
-    /// The way in, and the queue that the leader reads.
+    /// Returns the proposer and the receiving end of its queue, which the leader reads.
     pub(crate) fn new(handle: Arc<GroupHandle>) -> (Self, mpsc::Receiver<Waiting>) {
         let (steps, queue) = mpsc::channel(STEPS_WAITING_MAX);
         (InboxProposer { handle, steps }, queue)
     }
 
-    /// One try to have a step applied.
+    /// Makes one attempt to commit and apply a step.
     pub(crate) async fn propose(&self, proposal: Proposal) -> Result<StepOutcome, TurnedAway> {
         TurnedAway::unless_leader(&self.handle)?;
         let (reply, outcome) = oneshot::channel();
@@ -98,7 +98,7 @@ impl InboxProposer {
         tokio::time::timeout(PROPOSE_TRY, outcome).await.ok().and_then(Result::ok).ok_or(TurnedAway::Unavailable)
     }
 
-    /// One try of the leader's own. True when the step is applied.
+    /// Makes one attempt to commit a maintenance step from the leader itself. Returns true if the step was applied.
     pub(crate) async fn housekeep(&self, step: Housekeeping) -> bool {
         let Some(proposal) = Proposal::of(&Step::Housekeeping(step)) else { return false };
         self.propose(proposal).await.is_ok()

@@ -1,4 +1,4 @@
-//! Questions about inboxes: answered by the replica here while it keeps up, and else by the leader.
+//! Reads inboxes from the local replica while it is in sync, and from the leader otherwise.
 
 use crate::{
     config::READ_TRY,
@@ -27,7 +27,7 @@ use std::{
 };
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// What a leader is asked.
+/// A read request to an inbox group's leader.
 #[derive(Serialize, Deserialize)]
 enum Question {
     Read { at_least: LogIndex, asks: Vec<Ask> },
@@ -42,14 +42,15 @@ enum Reply {
     Query(LogIndex, Answer),
 }
 
-/// Reads one group. `None` stands for no answer in time.
+/// Reads from one inbox group. The async methods return `None` if no replica responds in time.
 pub(crate) struct InboxReads {
     groups: Arc<Groups>,
     points: Arc<ReadPoints>,
     group: InboxGroup,
-    /// The last entry whose changes the leader has told of. A reader that was woken for it must find its messages.
+    /// The last log index up to which the leader has reported changes. Later reads must include it, so that a reader
+    /// woken by a change finds its messages.
     told: AtomicU64,
-    /// The last read of the log here failed; readers try often, and one warning is enough.
+    /// True if the last read of the local log failed. Readers retry often, so only the first failure is logged.
     is_failing: AtomicBool,
 }
 
@@ -76,7 +77,7 @@ impl InboxReads {
         if has_changes(&here) {
             return Some(here);
         }
-        // A replica that is cut off looks like an idle one. Only the leader can tell them apart.
+        // A disconnected replica looks the same as an idle one, so the leader is queried as well.
         tokio::select! {
             biased;
             changed = changed_here(&hosted, self.groups.me(), here.through, READ_WITHIN) => Some(changed),
@@ -102,7 +103,7 @@ impl InboxReads {
         (keeps_up || hosted.handle().is_leader()).then(|| hosted.replica().read().state.state.answer(query, now))
     }
 
-    /// The replica here, if it keeps up and has applied this entry, or does so in a moment.
+    /// Returns the local replica if it is in sync and has applied `index`, or applies it after a short wait.
     async fn replica_at(&self, index: LogIndex) -> Option<Arc<HostedInboxes>> {
         let hosted = self.groups.answering_inbox_replica(self.group)?;
         let lacks = index.0.saturating_sub(hosted.replica().position().index);
@@ -115,7 +116,7 @@ impl InboxReads {
         if !self.is_failing.swap(pages.is_err(), Ordering::Relaxed)
             && let Err(error) = &pages
         {
-            tracing::warn!(group = %hosted.handle().id(), %error, "an inbox cannot be read here");
+            tracing::warn!(group = %hosted.handle().id(), %error, "cannot read an inbox from the local replica");
         }
         pages.ok()
     }
@@ -132,11 +133,11 @@ impl InboxReads {
             let reply = reply.ok().and_then(|reply| payload::decode_up_to(INBOX_FORMAT_VERSION, &reply).ok());
             reply.unwrap_or(Err(TurnedAway::Unavailable))
         };
-        // Boxed, so that reads from the replica here do not carry it.
+        // The future is boxed so that it does not enlarge the futures of local reads.
         timeout(within, Box::pin(ask_leader(&self.groups, self.group, question.wait(), try_at))).await.ok()
     }
 
-    /// Answers a peer from here or not at all, so that no question circles.
+    /// Handles a peer's read request locally. The request is never forwarded, so it cannot loop between nodes.
     pub(crate) async fn answer_peer(&self, from: NodeId, request: &[u8]) -> Result<Bytes, String> {
         let question = payload::decode_up_to(INBOX_FORMAT_VERSION, request).map_err(|e| e.to_string())?;
         let reply = self.answer(from, &question).await;
@@ -171,7 +172,7 @@ impl InboxReads {
 }
 
 impl Question {
-    /// How long the leader may hold its answer back.
+    /// Returns how long the leader may hold back its response while it waits for a change.
     fn wait(&self) -> Duration {
         if matches!(self, Question::Changed { waits: true, .. }) { CHANGE_WAIT } else { Duration::ZERO }
     }
@@ -184,13 +185,14 @@ async fn applied(hosted: &HostedInboxes, index: LogIndex, within: Duration) -> R
     }
 }
 
-/// The first changes for a node's connections behind an entry, or none once the wait is over.
+/// Waits for the first changes after index `after` that affect the connections of `node`. Returns no changes on
+/// timeout.
 async fn changed_here(hosted: &HostedInboxes, node: NodeId, mut after: LogIndex, wait: Duration) -> Changed {
     let until = Instant::now() + wait;
     let mut positions = hosted.replica().watch();
     loop {
         let mut changed = hosted.replica().read().state.state.changed(node, after);
-        // The state does not hear of Raft's own entries.
+        // The state machine does not see Raft's internal entries, so its index can be lower than `after`.
         after = after.max(changed.through);
         changed.through = after;
         if has_changes(&changed) || Instant::now() >= until || timeout_at(until, positions.changed()).await.is_err() {

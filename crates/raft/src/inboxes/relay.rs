@@ -1,7 +1,8 @@
-//! QoS 2 messages on their way from the publisher's group to other groups, exactly once.
+//! Relays QoS 2 messages from the publisher's inbox group to other inbox groups, exactly once.
 //!
-//! The leader offers the target what waits for it. The take counts only where the target's bookmark stands at its
-//! beginning, and the answer says where the bookmark is. So a new leader needs to know nothing: it begins at 0.
+//! The source group's leader sends the pending messages to the target group. The target applies a transfer only if it
+//! starts at the offset that the target has stored, and always responds with its current offset. A new leader therefore
+//! needs no saved state: it starts at offset 0.
 
 use crate::{
     config::UNANSWERED_PAUSE,
@@ -20,18 +21,18 @@ use tokio::{
     time::sleep,
 };
 
-/// The way to one target. A target without a quorum holds up no other.
+/// Relays messages to one target group. A target without a quorum does not block the other targets.
 struct Relay<'a> {
     groups: &'a Groups,
     hosted: &'a HostedInboxes,
     source: InboxGroup,
     target: InboxGroup,
     filled: Notify,
-    /// The target's bookmark, as last heard.
+    /// The offset that the target reported last.
     taken: watch::Sender<u64>,
 }
 
-/// Relays to all groups. Never ends.
+/// Relays messages to all target groups. Never returns.
 pub(crate) async fn run(groups: &Groups, source: InboxGroup, hosted: &HostedInboxes) {
     let relay = |target| Relay { groups, hosted, source, target, filled: Notify::new(), taken: watch::Sender::new(0) };
     let relays: Vec<Relay> = InboxGroup::all(groups.topology().partitions).map(relay).collect();
@@ -64,7 +65,7 @@ impl Relay<'_> {
                 Ok(None) => self.filled.notified().await,
                 Err(error) => {
                     if !was_failing {
-                        tracing::warn!(from = %self.source, to = %self.target, %error, "messages wait for another inbox group");
+                        tracing::warn!(from = %self.source, to = %self.target, %error, "cannot relay messages to another inbox group; retrying");
                     }
                     sleep(UNANSWERED_PAUSE).await;
                 }
@@ -72,7 +73,7 @@ impl Relay<'_> {
         }
     }
 
-    /// Offers the next messages, if there are any, and returns the target's bookmark.
+    /// Sends the next pending messages and returns the target's offset, or `None` if no messages are pending.
     async fn offer(&self) -> Result<Option<u64>, String> {
         let from = *self.taken.borrow();
         let (messages, bytes) = (BATCH_OPERATIONS_MAX as u32, BATCH_BYTES_MAX as u32);
@@ -84,11 +85,12 @@ impl Relay<'_> {
         let take = Take { source, messages, begun: Vec::new(), over: Vec::new() };
         match steps::housekeep(self.groups, self.target, Housekeeping::Take(Box::new(take))).await {
             Some(Outcome::TakenUntil(until)) => Ok(Some(until)),
-            _ => Err("no quorum answered in time".to_owned()),
+            _ => Err("no quorum responded in time".to_owned()),
         }
     }
 
-    /// Apart from the offers, so that no message waits for this commit.
+    /// Removes the messages that the target has stored. This runs separately from sending, so that no message waits for
+    /// this commit.
     async fn remove_taken(&self) {
         let mut taken = self.taken.subscribe();
         while taken.changed().await.is_ok() {
@@ -101,7 +103,8 @@ impl Relay<'_> {
     }
 }
 
-/// An item as the target takes it. Its expiry counts from the take, so it gets what is left, rounded up.
+/// Converts a queued item into a publish for the target group. Expiry restarts at the transfer, so the message gets its
+/// remaining expiry interval, rounded up.
 fn publish(item: Item<Arc<Message>>) -> Option<Publish> {
     let (mut message, (to, id)) = (item.message?, *item.relay?);
     let left_s = item.expires_in_ms.map(|ms| u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX));

@@ -1,7 +1,8 @@
-//! When the lanes of one incarnation send: together, so that their entries share packets and syncs on every node.
+//! Makes the send queues of one incarnation send their batches together, in rounds, so that their log entries share
+//! network packets and disk syncs on every node.
 //!
-//! An entry costs as much as some fifty messages. Publishers that were just acknowledged come back within moments, so the next
-//! round waits briefly for them. Otherwise the first to return would take an entry of its own.
+//! A log entry costs about as much as 50 messages. Publishers that were just acknowledged usually publish again at
+//! once, so the next round lingers briefly for them. Otherwise the first of them would get a log entry to itself.
 
 use crate::inboxes::bounds::{GATHER_WITHIN, GATHERED_ENOUGH, ROUND_OPEN_FOR, ROUND_WITHIN};
 use parking_lot::Mutex;
@@ -11,12 +12,11 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// See the module.
 pub(crate) struct Rounds {
     latest: Mutex<Round>,
-    /// Operations in all lanes that no batch has yet.
+    /// The number of operations, over all send queues, that are not in a batch yet.
     waiting: AtomicUsize,
-    /// With so many the next round need not wait for more.
+    /// The next round stops lingering once this many operations are queued.
     awaited: AtomicUsize,
     changed: Notify,
 }
@@ -24,14 +24,14 @@ pub(crate) struct Rounds {
 struct Round {
     number: u64,
     began: Instant,
-    /// The next round may begin then, whatever is still missing.
+    /// The time at which the next round may start, even if batches are still in flight or few operations are queued.
     ends_by: Instant,
     under_way: usize,
-    /// Operations in its batches, until the first is settled.
+    /// The number of operations in this round's batches; `None` once the first batch has completed.
     operations: Option<usize>,
 }
 
-/// One batch's part in a round.
+/// A batch's permission to be sent, with the number of its round.
 pub(crate) struct Turn(u64);
 
 impl Rounds {
@@ -41,14 +41,14 @@ impl Rounds {
         Rounds { latest, waiting: AtomicUsize::new(0), awaited: AtomicUsize::new(0), changed: Notify::new() }
     }
 
-    /// Counts an operation, before a batch can take it.
+    /// Counts a queued operation. Must be called before a batch can dequeue the operation.
     pub(crate) fn count_waiting(&self) {
         if self.waiting.fetch_add(1, SeqCst) + 1 == self.awaited.load(SeqCst) {
             self.changed.notify_waiters();
         }
     }
 
-    /// Waits until a batch may leave. A full one does not wait for more operations.
+    /// Waits until a batch may be sent. A full batch does not linger for more operations.
     pub(crate) async fn turn(&self, is_full: bool) -> Turn {
         let found = self.latest.lock().number;
         loop {
@@ -76,7 +76,7 @@ impl Rounds {
         Ok(Turn(round.number))
     }
 
-    /// The batch has taken so many operations.
+    /// Records the number of operations that a batch has dequeued.
     pub(crate) fn count_sent(&self, turn: &Turn, operations: usize) {
         self.waiting.fetch_sub(operations, SeqCst);
         let mut round = self.latest.lock();
@@ -85,8 +85,9 @@ impl Rounds {
         }
     }
 
-    /// The batch has its outcome, and its publishers have not heard of it yet. The next round waits until most of what was in
-    /// flight is here again, and at most half as long as this one took.
+    /// Records that a batch has completed. Call it before the batch's publishers are acknowledged. The next round
+    /// lingers until three quarters as many operations as were in flight are queued again, but for at most half of this
+    /// round's duration.
     pub(crate) fn settle(&self, Turn(number): Turn) {
         let mut round = self.latest.lock();
         if round.number != number {

@@ -1,8 +1,9 @@
-//! A step on its way from any node to its group's leader, and the outcome on its way back.
+//! Sends a proposed step from any node to its inbox group's leader, and returns the outcome.
 //!
-//! A request is an offset and the step. A reply is the length of the encoded outcome, and its bytes from that offset on.
-//! The outcome of many attaches has all their subscriptions, and may not fit one reply. A repeated batch has the same
-//! outcome, so the rest is asked for by repeating it.
+//! A request contains a byte offset and the step. A reply contains the length of the encoded outcome and its bytes from
+//! that offset on. The outcome of a batch that attaches many sessions includes all their subscriptions, and may not fit
+//! in one reply. A retried batch has the same outcome, so the sender fetches the rest by sending the batch again with a
+//! higher offset.
 
 use crate::{
     config::PROPOSE_TRY,
@@ -23,7 +24,7 @@ use std::time::Duration;
 
 type ReplyHead = Result<usize, TurnedAway>;
 
-/// Repeats a step until its outcome is known; the caller sets the deadline.
+/// Proposes a step and retries until its outcome is known. The caller must apply a timeout.
 pub(crate) async fn settle(groups: &Groups, group: InboxGroup, proposal: &Proposal) -> StepOutcome {
     let try_at = |to| async move {
         if to == groups.me() {
@@ -34,9 +35,10 @@ pub(crate) async fn settle(groups: &Groups, group: InboxGroup, proposal: &Propos
     ask_leader(groups, group, Duration::ZERO, try_at).await
 }
 
-/// The outcome of housekeeping, if it is known in the time of one try.
+/// Proposes a maintenance step. Returns `None` if its outcome is not known within the timeout of one attempt.
 pub(crate) async fn housekeep(groups: &Groups, group: InboxGroup, step: Housekeeping) -> Option<Outcome> {
-    // What is taken from a feed was chosen by the state here. That of a deposed leader may lack subscriptions.
+    // Messages copied from a feed were selected using the local state. Never forward them: a deposed leader's state may
+    // lack subscriptions.
     let stays_here = matches!(&step, Housekeeping::Take(take) if matches!(take.source, Source::Feed { .. }));
     let proposal = Proposal::of(&Step::Housekeeping(step))?;
     let outcome = match stays_here {
@@ -67,7 +69,7 @@ async fn propose_there(
         let (head, part) =
             call.await.ok().and_then(|reply| split::<ReplyHead>(&reply)).ok_or(TurnedAway::Unavailable)?;
         let whole = head?;
-        // A fence between two parts changes the outcome.
+        // A fence applied between two chunks changes the outcome.
         if *length.get_or_insert(whole) != whole || part.is_empty() {
             return Err(TurnedAway::Unavailable);
         }
@@ -76,15 +78,15 @@ async fn propose_there(
     payload::decode_body(&outcome).map_err(|_| TurnedAway::Unavailable)
 }
 
-/// Answers a peer's step, which is never passed on.
+/// Handles a step that a peer proposes. The step is never forwarded to a third node.
 pub(crate) async fn answer_peer(groups: &Groups, group: InboxGroup, request: &Bytes) -> Result<Bytes, String> {
-    let (offset, step) = split::<usize>(request).ok_or("the request cannot be read")?;
-    let proposal = Proposal::checked(step).ok_or("the step cannot be read")?;
+    let (offset, step) = split::<usize>(request).ok_or("cannot decode the request")?;
+    let proposal = Proposal::checked(step).ok_or("cannot decode the proposed step")?;
     let outcome = match propose_here(groups, group, proposal).await {
         Ok(outcome) => outcome,
         Err(turned_away) => return joined(&ReplyHead::Err(turned_away), &[]),
     };
-    // Repeated housekeeping has another outcome, so it comes whole.
+    // A retried maintenance step has a different outcome, so its outcome is sent in one piece.
     let most = if matches!(outcome, StepOutcome::Batch(_)) { ANSWER_BYTES_MAX } else { usize::MAX };
     let outcome = postcard::to_stdvec(&outcome).map_err(|e| e.to_string())?;
     let rest = outcome.get(offset..).unwrap_or_default();

@@ -1,15 +1,18 @@
-//! Keeps the lanes of a reader in step: a request starts when no other is under way, or none for long, or at the latest after
-//! a moment. Questions gather meanwhile, so that under load few requests carry many; with little load nobody waits, nor do
-//! questions that come at once for several leaders. A peer that does not answer holds the others up for that moment only.
+//! Paces the requests of a reader's lanes (one queue per target node) so that queries form larger batches.
+//!
+//! A request starts immediately if no other request is in flight, or if the others have only just started. Otherwise it
+//! waits briefly for them to finish, while more queries accumulate. Under load, a few requests therefore carry many
+//! queries. Under light load no query waits, and neither do simultaneous queries for different leaders. An unresponsive
+//! peer delays the other lanes only by that brief wait.
 
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::{sync::Notify, time::Instant};
 
-/// Longest wait for another lane's request.
+/// Maximum time to wait for the requests of other lanes.
 const STEP_MAX: Duration = Duration::from_millis(2);
 
-/// A request that starts so soon after another goes side by side with it.
+/// A request that starts within this time after the first in-flight request does not wait.
 const TOGETHER: Duration = Duration::from_micros(200);
 
 /// Shared by all lanes of one reader.
@@ -22,16 +25,16 @@ pub(crate) struct BatchPacing {
 #[derive(Default)]
 struct UnderWay {
     requests: usize,
-    /// When the first of them started.
+    /// When the first of these requests started.
     since: Option<Instant>,
 }
 
 impl BatchPacing {
-    /// Waits for a lane's turn and takes it; [`Self::ended`] must follow.
+    /// Waits until the lane may send a request. The caller must call [`Self::ended`] afterwards.
     pub(crate) async fn turn(&self) {
         let none = self.none.notified();
         tokio::pin!(none);
-        // Registered before the look, so that an end in between is not missed.
+        // Register before checking, so that a request that finishes in between is not missed.
         none.as_mut().enable();
         let since = self.under_way.lock().since;
         if since.is_some_and(|since| since.elapsed() > TOGETHER) {
@@ -42,7 +45,6 @@ impl BatchPacing {
         under_way.since.get_or_insert_with(Instant::now);
     }
 
-    /// A lane's request is over.
     pub(crate) fn ended(&self) {
         let mut under_way = self.under_way.lock();
         under_way.requests = under_way.requests.saturating_sub(1);

@@ -1,5 +1,6 @@
-//! Before a client is called offline whose claim was ended by others, its owner is asked: it may not have heard of it, and
-//! serve the client on. Its answer says that from now on it sends nothing but the close.
+//! Confirms a takeover or kick with the claim's owner before a query reports the client as offline. The owner may not
+//! know yet that the claim has ended, and may still serve the client. By responding, the owner guarantees that it will
+//! only close the connection and send nothing else.
 
 use crate::{config::READ_TRY, groups::Groups};
 use bytes::Bytes;
@@ -11,10 +12,10 @@ use rollcall_proto::{ClaimEnded, Kind};
 use rollcall_types::{ClientId, Epoch, NodeId, PartitionId};
 use std::time::Duration;
 
-/// A claim that was ended by others.
+/// A claim that was ended by a takeover or a kick.
 pub(crate) type Displaced = (ClientId, EndedByOther);
 
-/// Whether all owners have heard of the end of these claims, now that they are asked.
+/// Notifies the owners that these claims have ended. Returns true if all owners confirmed.
 pub(crate) async fn have_ended(groups: &Groups, partition: PartitionId, displaced: &[Displaced]) -> bool {
     let ask = |(client_id, claim): &Displaced| {
         let (client_id, EndedByOther { epoch, owner, kicked }) = (client_id.clone(), *claim);
@@ -32,7 +33,7 @@ pub(crate) async fn have_ended(groups: &Groups, partition: PartitionId, displace
     join_all(displaced.iter().map(ask)).await.into_iter().all(|heard| heard)
 }
 
-/// Notifies another node that a claim of its own has ended.
+/// Notifies another node that one of its claims has ended.
 pub(crate) async fn notify(
     groups: &Groups,
     owner: NodeId,
@@ -45,11 +46,14 @@ pub(crate) async fn notify(
     groups.mesh().call(owner, Kind::ClaimEnded as u32, 0, 0, ended.encode_to_vec().into(), within).await
 }
 
-/// The other end of [`notify`].
+/// Handles a peer's [`notify`] call.
 pub(crate) fn answer_peer(groups: &Groups, ended: &ClaimEnded) -> Result<Bytes, String> {
     let client_id = ClientId::new(&ended.client_id).map_err(|e| e.to_string())?;
     let kinds = [EndingKind::Takeover, EndingKind::Kicked, EndingKind::NodeLost];
-    let how = kinds.into_iter().find(|kind| wire_number(*kind) == ended.kind).ok_or("no such ending")?;
+    let how = kinds
+        .into_iter()
+        .find(|kind| wire_number(*kind) == ended.kind)
+        .ok_or("unknown reason for the end of a claim")?;
     groups.connections.claim_ended(&client_id, Epoch(ended.epoch), how);
     Ok(Bytes::new())
 }

@@ -1,13 +1,12 @@
-//! The ends of claims that their owners have confirmed, so that no owner is asked twice.
+//! Caches the ended claims whose owners have confirmed the end, so that no owner is notified twice.
 
 use parking_lot::Mutex;
 use rollcall_types::{Epoch, PartitionId};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Endings that owners are known to have heard of; beyond it the oldest are asked about again.
+/// Capacity of the cache. The oldest entries are evicted, and their owners are notified again if needed.
 const HEARD_MAX: usize = 10_000;
 
-/// What owners have heard of.
 #[derive(Default)]
 pub(crate) struct HeardEndings {
     heard: Mutex<Heard>,
@@ -16,7 +15,7 @@ pub(crate) struct HeardEndings {
 #[derive(Default)]
 struct Heard {
     endings: BTreeSet<(PartitionId, Epoch)>,
-    /// The oldest first.
+    /// Insertion order, oldest first.
     order: VecDeque<(PartitionId, Epoch)>,
 }
 

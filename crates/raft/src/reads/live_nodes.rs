@@ -1,5 +1,8 @@
-//! Which nodes are surely alive, as answers ask for it: `true` is said of nobody whose node was not heard of for too long. The
-//! rule is `cluster::SignsOfLife`; the moment up to which all are sure stands in an atomic, since every answer asks.
+//! Tracks which nodes are known to be alive. A node that has been unresponsive for too long is *suspected*, and queries
+//! never report its clients as online.
+//!
+//! `cluster::SignsOfLife` implements the rule. Every query needs the time until which no node is suspected, so that
+//! time is cached in an atomic.
 
 use crate::clock::boot_time;
 use arc_swap::ArcSwap;
@@ -12,11 +15,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
-/// See the module.
+/// This node's view of which nodes are alive.
 pub struct Living {
     known: Mutex<(SignsOfLife, Option<LeaseTerms>)>,
     sure_until: AtomicU64,
-    /// Of each node, the last incarnation that is over.
+    /// The latest retired incarnation of each node.
     retired: ArcSwap<BTreeMap<NodeId, Incarnation>>,
     doubted: Notify,
 }
@@ -33,12 +36,13 @@ impl Default for Living {
 }
 
 impl Living {
-    /// Records the leader's report of silent nodes, and the lease terms in force.
+    /// Records the leader's report of unresponsive nodes, and the current lease terms.
     pub fn record_report(&self, unheard: impl IntoIterator<Item = (Owner, u32)>, terms: LeaseTerms) {
         self.change(Some(terms), |signs| signs.record_report(boot_time(), unheard));
     }
 
-    /// Records which incarnations the leader reports as over. Call it before [`Self::record_report`], which names them no more.
+    /// Records the incarnations that the leader reports as retired. Call it before [`Self::record_report`], whose
+    /// report no longer includes them.
     pub fn record_retired(&self, reported: impl Iterator<Item = (NodeId, Incarnation)> + Clone) {
         self.retired.rcu(|known| {
             let latest = |(node, up_to): (NodeId, Incarnation)| {
@@ -50,22 +54,22 @@ impl Living {
         });
     }
 
-    /// Whether some node has given no sign of life for too long.
+    /// Returns true if any node has been unresponsive for too long.
     pub fn doubts_any(&self) -> bool {
         boot_time().0 >= self.sure_until.load(Ordering::Acquire)
     }
 
-    /// Returns when a query has met such a node.
+    /// Waits until a query encounters a suspected node.
     pub async fn until_doubted(&self) {
         self.doubted.notified().await;
     }
 
-    /// Expects reports from leaders from now on.
+    /// Starts to expect liveness reports from the leader.
     pub fn begin(&self, terms: LeaseTerms) {
         self.change(Some(terms), |signs| signs.begin(boot_time()));
     }
 
-    /// The leader is of a release that sends no reports.
+    /// Records that the leader runs an older release, which sends no liveness reports.
     pub fn unknown(&self) {
         self.change(None, SignsOfLife::unknown);
     }
@@ -78,19 +82,19 @@ impl Living {
         self.sure_until.store(until, Ordering::Release);
     }
 
-    /// The reports received, for the next leader.
+    /// Returns the reports received so far, which this node uses if it becomes the leader.
     #[must_use]
     pub fn signs(&self) -> SignsOfLife {
         self.known.lock().0.clone()
     }
 
-    /// How long ago a leader reported last, in milliseconds; `None` where none does.
+    /// Returns the age of the leader's last report, or `None` if there is no report.
     #[must_use]
     pub fn report_age_ms(&self) -> Option<u64> {
         self.known.lock().0.reported_at().map(|at| boot_time().since(at))
     }
 
-    /// How long ago the leader heard of the incarnation, at most, in milliseconds; `None` while nobody reports.
+    /// Returns an upper bound on the time since the leader last saw the incarnation, or `None` if there is no report.
     #[must_use]
     pub fn heard_ago_ms_at_most(&self, owner: Owner) -> Option<u64> {
         let known = self.known.lock();
@@ -99,7 +103,8 @@ impl Living {
         Some(known.0.unheard_since(owner).map_or(lately, |since| now.since(since)))
     }
 
-    /// Whether clients of this node may not be called online: it may be dead, and its end is not in their partition's log.
+    /// Returns true if the clients of `node` must not be reported as online: the node is suspected, or it is retired
+    /// but not yet fenced in the partition.
     pub(crate) fn doubts_in(&self, node: NodeId, partition: &PartitionState) -> bool {
         if self.doubts(node) {
             self.doubted.notify_one();

@@ -1,7 +1,7 @@
-//! Larger questions to one partition, at one read point each: answered from the replica here, or in one hop from a node
-//! that has one.
+//! Runs batch, detail and list queries on one partition, each at one read point. A query is served by the local
+//! replica, or forwarded once to a node that has a replica.
 //!
-//! What does not belong here: putting the answers of several partitions together (`questions`).
+//! `queries` merges the results of several partitions.
 
 use crate::{
     config::{BATCH_IDS_MAX, CLIENT_LOOKS_PER_PAGE, CLIENTS_PAGE_BYTES, CLIENTS_PER_PAGE_MAX, READ_TRY, RETRY_PAUSE},
@@ -24,30 +24,30 @@ use serde::{Deserialize, Serialize};
 use std::{pin::pin, sync::Arc};
 use tokio::time::Instant;
 
-/// What is asked, and sent to a peer. Variants and fields are only ever added at the end.
+/// A query for one partition. It is sent to peers, so variants and fields may only be appended.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Look {
-    /// Which of these are online?
+    /// The online status of each of these clients.
     Statuses(Vec<ClientId>),
-    /// All that is known of a client.
+    /// The record of one client.
     Facts(ClientId),
-    /// The next clients that the filter accepts, at most so many.
+    /// The next `limit` or fewer clients that match the filter.
     Page { filter: ClientFilter, from: Option<PagePlace>, limit: u32 },
-    /// Which will does a client owe?
+    /// The pending will of one client.
     Will(ClientId),
-    /// As `Facts`, and how its last connection ended that has ended.
+    /// The record of one client, and how its most recently closed connection ended.
     Client(ClientId),
 }
 
-/// What the partition says.
+/// A partition's response to a query.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Seen {
-    /// Where the replica stood.
+    /// The replica's applied index at the time of the read.
     pub(crate) index: LogIndex,
     pub(crate) what: SeenWhat,
 }
 
-/// The answer of each [`Look`].
+/// The result of each kind of [`Look`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum SeenWhat {
     Statuses(Vec<SeenStatus>),
@@ -58,7 +58,7 @@ pub(crate) enum SeenWhat {
 }
 
 impl SeenWhat {
-    /// The nodes of all who are reported as online.
+    /// Returns the nodes of all clients that the result reports as online.
     fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         let (statuses, one, page) = match self {
             SeenWhat::Statuses(statuses) => (&statuses[..], None, &[][..]),
@@ -72,7 +72,7 @@ impl SeenWhat {
     }
 }
 
-/// One client of a batch.
+/// The status of one client in a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct SeenStatus {
     pub(crate) online: bool,
@@ -80,10 +80,10 @@ pub(crate) struct SeenStatus {
     pub(crate) node: Option<NodeId>,
 }
 
-/// Pause before a partition is looked at again.
+/// Delay before retrying a local read that failed because a claim's owner is suspected or no quorum responded.
 const DOUBT_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
 
-/// Asks one partition.
+/// Runs queries on single partitions.
 #[derive(Clone)]
 pub(crate) struct PresenceReads {
     pub(crate) groups: Arc<Groups>,
@@ -91,12 +91,12 @@ pub(crate) struct PresenceReads {
 }
 
 impl PresenceReads {
-    /// One answer, within the status deadline.
+    /// Runs a query, and retries it until the status deadline.
     pub(crate) async fn ask(&self, partition: PartitionId, look: Look) -> Result<Seen, StatusError> {
         let until = Instant::now() + self.groups.config().status_deadline;
         while self.groups.answering_replica_of(partition).is_some() {
             match tokio::time::timeout_at(until, self.look_here(partition, &look)).await {
-                // A doubt about an owner may be over in a moment.
+                // The owner may be confirmed as alive shortly.
                 Ok(Err(StatusError::NoQuorum)) if Instant::now() + DOUBT_PAUSE < until => {
                     tokio::time::sleep(DOUBT_PAUSE).await
                 }
@@ -111,7 +111,7 @@ impl PresenceReads {
                 return Err(StatusError::NoQuorum);
             }
             if let Some(to) = self.groups.whom_to_ask(group) {
-                // One that is dead must leave time for another.
+                // Limit the attempt, so that a dead node leaves time to try another one.
                 let within = READ_TRY.max(left / 2).min(left);
                 let call = self.groups.mesh().call(to, Kind::PresenceRead as u32, group.0, 0, request.clone(), within);
                 if let Ok(reply) = call.await
@@ -126,15 +126,15 @@ impl PresenceReads {
         }
     }
 
-    /// From the replica here, once it stands at a read point taken after this call.
+    /// Runs a query on the local replica, after the replica has applied a read point taken after this call.
     async fn look_here(&self, partition: PartitionId, look: &Look) -> Result<Seen, StatusError> {
         let mut reading = pin!(self.reader.read_point(partition));
         let mut early = None;
         let point = tokio::select! {
             biased;
             point = &mut reading => point?,
-            // The question is on its way to the leader, and those to the other leaders. A thousand look-ups take as long as
-            // the way there and back, so they are done meanwhile.
+            // The read point requests for this and the other partitions are now in flight. A thousand lookups take
+            // about as long as that round trip, so they run in the meantime.
             () = tokio::task::yield_now(), if matches!(look, Look::Statuses(_)) => {
                 let hosted = self.groups.answering_replica_of(partition);
                 early = hosted.map(|hosted| seen_in(&hosted.replica().read(), look));
@@ -145,7 +145,7 @@ impl PresenceReads {
         let (seen, displaced) = {
             let applied = hosted.replica().read();
             if applied.index() < point {
-                // Closed and opened again in between: it stands where its snapshot does.
+                // The replica was closed and reopened in the meantime, and is back at the index of its snapshot.
                 return Err(StatusError::NoQuorum);
             }
             let seen = early.filter(|seen| seen.index == applied.index()).unwrap_or_else(|| seen_in(&applied, look));
@@ -162,7 +162,8 @@ impl PresenceReads {
         Ok(seen)
     }
 
-    /// Claims that others have ended, of clients that are reported as offline, and whose owners may not have heard of it.
+    /// Returns the taken-over or kicked claims of the offline clients in the result, if their owners have not confirmed
+    /// the end.
     fn displaced(
         &self,
         partition: PartitionId,
@@ -187,19 +188,21 @@ impl PresenceReads {
         claims.filter(|(_, claim)| !self.groups.endings().is_heard(partition, claim.epoch)).collect()
     }
 
-    /// Answers a peer from here or not at all, so that no question circles.
+    /// Serves a peer's query from the local replica. The query is never forwarded, which prevents loops.
     pub(crate) async fn answer_peer(&self, partition: PartitionId, request: &[u8]) -> Result<Bytes, String> {
         let look: Look = payload::decode(request).map_err(|e| e.to_string())?;
         if matches!(&look, Look::Statuses(ids) if ids.len() > BATCH_IDS_MAX) {
-            return Err(format!("more than {BATCH_IDS_MAX} ids in one question"));
+            return Err(format!("more than {BATCH_IDS_MAX} client ids in one query"));
         }
-        self.groups.answering_replica_of(partition).ok_or_else(|| format!("partition {partition} is not here"))?;
+        self.groups
+            .answering_replica_of(partition)
+            .ok_or_else(|| format!("partition {partition} has no readable replica on this node"))?;
         let seen = self.look_here(partition, &look).await.map_err(|e| e.to_string())?;
         payload::encode(&seen).map(Bytes::from).map_err(|e| e.to_string())
     }
 }
 
-/// As the replica stands.
+/// Runs a query on the replica's current state, without a read point.
 fn seen_in(applied: &Applied<Partition>, look: &Look) -> Seen {
     Seen { index: applied.index(), what: look_at(&applied.state.presence, look) }
 }

@@ -1,5 +1,5 @@
-//! Larger questions as this node answers them: split by partition, asked side by side, put together again. All of it or
-//! an error.
+//! Splits batch and list queries by partition, runs the parts concurrently, and merges the results. A query returns
+//! either a complete result or an error.
 
 use crate::{
     config::{BATCH_IDS_APART, BATCH_IDS_MAX, CLIENTS_PER_PAGE_MAX, UNANSWERED_PAUSE},
@@ -22,10 +22,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-/// A page is asked of each partition whole up to here: nothing is saved by less.
+/// Minimum number of clients requested from each partition for a larger page. Smaller requests would not be cheaper.
 const SHARE_MIN: usize = 64;
 
-/// What each partition is asked.
 type Looks = BTreeMap<PartitionId, Look>;
 
 /// Implements [`PresenceQueries`] over the groups.
@@ -44,7 +43,7 @@ impl Queries {
         Queries { groups, reader, reads, waiters, stop }
     }
 
-    /// Whom the feeds wake.
+    /// Returns the waiting queries, which the feeds wake.
     pub(crate) fn waiters(&self) -> &Arc<Waiters> {
         &self.waiters
     }
@@ -62,14 +61,11 @@ impl Queries {
         self.groups.topology().names.iter().find(|(_, known)| *known == name).map(|(node, _)| *node)
     }
 
-    /// A page of clients, also while a restore is awaited.
-    ///
-    /// # Errors
-    /// See [`StatusError`].
+    /// Returns a page of clients, even while the node waits for a restore.
     pub async fn clients_on_record(&self, question: ClientsQuestion) -> Result<ClientsPage, StatusError> {
         let limit = question.limit.clamp(1, CLIENTS_PER_PAGE_MAX);
         let node = match &question.node {
-            // Nobody is online on a node that is not there.
+            // An unknown node has no clients.
             Some(name) => match self.node_named(name) {
                 Some(node) => Some(node),
                 None => return Ok(ClientsPage::default()),
@@ -107,21 +103,22 @@ impl Queries {
     }
 }
 
-/// How many clients each partition is asked for, so that together they give a page of so many. The hash spreads ids evenly: five
-/// standard deviations more than the mean are enough, and where they once are not, the page is shorter and goes on.
+/// Returns how many clients to request from each partition for a page of `limit` clients. The hash distributes ids
+/// evenly, so the mean plus five standard deviations is almost always enough. Otherwise the page is shorter, and the
+/// next page continues from its end.
 fn share_of_page(limit: usize, partitions: usize) -> usize {
     let mean = limit.div_ceil(partitions.max(1));
     (mean + 5 * mean.isqrt()).max(SHARE_MIN).min(limit)
 }
 
-/// Asks all side by side; the first that cannot answer ends it.
+/// Queries all partitions concurrently, and fails on the first error.
 async fn ask_all(reads: PresenceReads, looks: Looks) -> Result<BTreeMap<PartitionId, Seen>, StatusError> {
     let reads = &reads;
     let ask = |(partition, look)| async move { Ok((partition, reads.ask(partition, look).await?)) };
     Ok(try_join_all(looks.into_iter().map(ask)).await?.into_iter().collect())
 }
 
-/// The same with a task for each, for looks that take more time than the way there.
+/// Like [`ask_all`], but with one task per partition, for queries that take longer than the network round trip.
 async fn ask_each(reads: PresenceReads, looks: Looks) -> Result<BTreeMap<PartitionId, Seen>, StatusError> {
     let mut asking = JoinSet::new();
     for (partition, look) in looks {
@@ -136,8 +133,8 @@ async fn ask_each(reads: PresenceReads, looks: Looks) -> Result<BTreeMap<Partiti
     Ok(seen)
 }
 
-/// Does this on the runtime's threads, and ends it where nobody waits any more. Who asks may have a thread of its own, which is
-/// costly to wake: so it is woken once, at the end.
+/// Runs the future in a separate task, which is aborted if the caller stops waiting. The caller may have its own
+/// thread, which is expensive to wake, so it is woken only once, at the end.
 async fn apart<T: Send + 'static>(
     all: impl Future<Output = Result<T, StatusError>> + Send + 'static,
 ) -> Result<T, StatusError> {
@@ -146,14 +143,14 @@ async fn apart<T: Send + 'static>(
     waiting.join_next().await.and_then(Result::ok).ok_or(StatusError::NotReady)?
 }
 
-/// The answers of a batch in the order asked, out of those of the partitions, each in the order in which it was asked.
-/// `None` when one is missing.
+/// Merges the partitions' results into the order of the original batch. Each partition's results must be in request
+/// order. Returns `None` if a result is missing.
 fn in_order(
     partitions: &[PartitionId],
     seen: BTreeMap<PartitionId, Seen>,
     name_of: impl Fn(NodeId) -> Option<NodeName>,
 ) -> Option<Vec<StatusAnswer>> {
-    // By their numbers: a map would be searched for every id.
+    // A vector indexed by partition number avoids a map lookup for each client id.
     let mut answers = Vec::new();
     answers.resize_with(seen.last_key_value().map_or(0, |(last, _)| usize::from(last.0) + 1), || None);
     for (partition, Seen { index, what }) in seen {
@@ -228,7 +225,7 @@ impl PresenceQueries for Queries {
     ) -> Result<StatusAnswer, StatusError> {
         self.groups.answering()?;
         let until = Instant::now() + within;
-        // Entered before the first look: what changes after that look wakes.
+        // Register before the first read, so that no later change is missed.
         let mut waiting = self.waiters.enter(&client_id);
         loop {
             let is_last = Instant::now() >= until;
@@ -236,14 +233,14 @@ impl PresenceQueries for Queries {
             let again = match &answer {
                 Ok(known) if known.online == online || Instant::now() >= until => return answer,
                 Ok(_) => until,
-                // An election may be over before the deadline.
+                // An election may finish before the deadline.
                 Err(_) if !is_last => until.min(Instant::now() + UNANSWERED_PAUSE),
                 Err(_) => return answer,
             };
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return Err(StatusError::NotReady),
-                // Whether it was woken or the time is over: the next answer has a read point of its own.
+                // After a wake-up or a timeout, the next read takes a new read point.
                 _ = tokio::time::timeout_at(again, waiting.woken()) => {}
             }
         }

@@ -1,15 +1,18 @@
-//! Read points, the leader's side: at which log position must a linearizable read stand, and does a quorum still
-//! hold this leader for the leader?
+//! Issues read points on the leader. A read point is the log index that a linearizable read must reach, and it is valid
+//! only if a quorum still recognizes the leader.
 //!
-//! The proof of leadership is a **term check**. Every voter that leaves a term first raises its saved term, before it
-//! grants or casts a vote (`rollcall_storage::LogStore::saved_term`). So when, at some moment after the question was
-//! put, each voter of a quorum still had a saved term no higher than the leader's, no later leader had been elected
-//! at that moment, and this leader's commit position covers all that had been acknowledged by then. The asker is
-//! such a voter itself, and its saved term, read after its questions arrived, travels with the request: with three
-//! replicas one round trip is enough. Otherwise the other voters are asked (`term_check`).
+//! A **term check** proves leadership. A voter that leaves a term raises its saved term before it grants or casts a
+//! vote (`rollcall_storage::LogStore::saved_term`). Suppose that, at some moment after a query arrived, every voter of
+//! a quorum still had a saved term no higher than the leader's. Then no later leader had been elected at that moment,
+//! and this leader's commit index covers every write acknowledged by then.
 //!
-//! The position is the greater of what is applied here and of the highest commit position ever sent to followers, so
-//! that it is not behind anything another replica can already have shown. `docs/decisions/` has the whole argument.
+//! If the requesting node is a voter, it reads its saved term after its queries arrive and includes the term in the
+//! request. With three replicas, one round trip is then enough. Otherwise the leader contacts the other voters
+//! (`term_check`).
+//!
+//! The read point is the maximum of the leader's applied index and the highest commit index that it has sent to
+//! followers, so it is never behind a state that another replica has already served.
+//! `docs/decisions/0004-read-points-by-term-check.md` has the full argument.
 
 use crate::{
     groups::{Groups, quorum::is_quorum},
@@ -22,37 +25,35 @@ use rollcall_types::{GroupId, NodeId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// A question for a read point of one group.
+/// A request for the read point of one group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ask {
-    /// The group.
     pub group: GroupId,
-    /// The asker's saved term of this group, read after the questions it asks for had arrived; `None` when the asker
-    /// has no replica of it.
+    /// The requester's saved term for this group, read after the queries that need the read point arrived. `None` if
+    /// the requester has no replica of the group.
     pub saved_term: Option<u64>,
 }
 
-/// The answer to [`Ask`].
+/// The response to [`Ask`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PointAnswer {
-    /// A read that stands at this position or later is linearizable.
+    /// A read at this index or a later one is linearizable.
     Point {
         /// The leader's term.
         term: u64,
-        /// The log position.
         index: u64,
     },
-    /// Ask there.
+    /// The given node is the leader.
     Elsewhere(NodeId),
-    /// Not now: no leader is known, or no quorum confirmed this one.
+    /// No leader is known, or no quorum confirmed this node's leadership.
     Unavailable,
 }
 
-/// Answers read points of the groups that this node leads.
+/// Issues read points for the groups that this node leads.
 pub struct ReadPoints {
     groups: Arc<Groups>,
     check: TermCheck,
-    /// Rounds of their own, so that no presence query waits for the voters of an inbox group.
+    /// A separate term check, so that presence queries never wait for the voters of an inbox group.
     inbox_check: TermCheck,
 }
 
@@ -61,7 +62,7 @@ impl ReadPoints {
         ReadPoints { groups, check, inbox_check }
     }
 
-    /// Answers all, in order. The quorum is asked after this call has begun, never before.
+    /// Returns one result per query, in order. Only quorum checks that start after this call are used.
     pub async fn answer(&self, asker: NodeId, asks: &[Ask], within: Duration) -> Vec<PointAnswer> {
         let until = Instant::now() + within;
         join_all(asks.iter().map(|ask| self.answer_one(asker, *ask, until))).await
@@ -76,7 +77,8 @@ impl ReadPoints {
             };
         };
         let me = self.groups.me();
-        // Leases are still renewed: a slow disk, or a hung disk of another node, disconnects no client here.
+        // The cluster group is exempt so that leases are still renewed: a slow disk, or a hung disk on another node,
+        // must not disconnect this node's clients.
         let is_stuck = ask.group != GroupId::CLUSTER && !handle.commits();
         if is_stuck || handle.log.saved_term() != term || ask.saved_term.is_some_and(|saved| saved > term) {
             return PointAnswer::Unavailable;
@@ -93,7 +95,7 @@ impl ReadPoints {
         if !is_confirmed && !check.confirm(ask.group, term, voters, confirmed, until).await {
             return PointAnswer::Unavailable;
         }
-        // Until an entry of its own term is applied, a leader does not know how far earlier terms had committed.
+        // A leader does not know the commit index of earlier terms until it has applied an entry of its own term.
         let Some(applied) = self.applied_in_term(ask.group, term, until).await else {
             return PointAnswer::Unavailable;
         };

@@ -1,6 +1,8 @@
-//! Status questions, the asking side: whoever waits for the same leader shares one request, and a question that comes
-//! while a request is under way joins the next. A retry is a new request: the answer of a request serves only the
-//! questions that waited when it was sent.
+//! Batches status queries and sends them to the leaders. Each target node has a queue, called a lane, whose queries
+//! share one request.
+//!
+//! A response is valid only for the queries that were waiting when its request was sent. A query that arrives later, or
+//! is retried, therefore joins the next request.
 
 use crate::{
     config::{QUESTIONS_PER_ROUND_MAX, QUESTIONS_WAITING_MAX, READ_TRY, RETRY_PAUSE},
@@ -29,7 +31,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{Instrument as _, Span};
 
-/// Asks linearizable questions on behalf of this node's gateway and of peers.
+/// Runs linearizable status queries for this node's gateway and for peers.
 pub(crate) struct Reader {
     inner: Arc<Inner>,
 }
@@ -42,7 +44,7 @@ struct Inner {
     stop: CancellationToken,
     metrics: Metrics,
     pace: BatchPacing,
-    /// Empty but for [`Mutant::PointReused`].
+    /// Used only by [`Mutant::PointReused`].
     earlier_points: parking_lot::Mutex<BTreeMap<PartitionId, PointAnswer>>,
 }
 
@@ -51,7 +53,7 @@ struct Question {
     client_id: ClientId,
     until: Instant,
     reply: Reply,
-    /// Of the request, where that is traced.
+    /// The span of the originating request, if that request is traced.
     span: Span,
 }
 
@@ -77,32 +79,29 @@ impl Reader {
         }
     }
 
-    /// Waits until the replica here stands at a read point taken after this call: what it shows then is linearizable.
-    /// `false` when no quorum confirmed one in time, or there is no replica here.
+    /// Waits until the local replica has applied a read point taken after this call, so that reading it is
+    /// linearizable. Returns `false` if no quorum confirmed a read point in time, or if this node has no replica.
     pub(crate) async fn caught_up(&self, partition: PartitionId) -> bool {
         self.inner.groups.answering_replica_of(partition).is_some() && self.read_point(partition).await.is_ok()
     }
 
-    /// A position that a linearizable read of the partition may stand at, reached by the replica here if there is one.
-    ///
-    /// # Errors
-    /// See [`StatusError`].
+    /// Returns a log index at which a read of the partition is linearizable. A local replica, if there is one, has
+    /// applied that index.
     pub(crate) async fn read_point(&self, partition: PartitionId) -> Result<LogIndex, StatusError> {
-        // Any question will do; only its read point counts.
+        // The client id is arbitrary, because only the query's read point is used.
         let client_id = ClientId::new("-").map_err(|_| StatusError::NotReady)?;
         self.ask(partition, client_id).await.map(|answer| answer.index)
     }
 
-    /// Asks; answers within the status deadline, or says that it cannot.
-    ///
-    /// # Errors
-    /// See [`StatusError`]; never a guess.
+    /// Returns a client's status. Fails instead of guessing if the status cannot be confirmed within the status
+    /// deadline.
     pub(crate) async fn status(&self, client_id: ClientId) -> Result<StatusAnswer, StatusError> {
         let partition = self.inner.groups.partition_of(&client_id);
         self.ask(partition, client_id).await
     }
 
-    /// Asks for an asker with many questions under way. Returns when it may give up.
+    /// Submits a query whose result is delivered to `inbox`, for callers with many queries in flight. Returns the
+    /// query's deadline.
     pub(crate) fn ask_into(&self, client_id: &ClientId, ticket: u64, inbox: &Arc<dyn StatusInbox>) -> Instant {
         let until = Instant::now() + self.inner.groups.config().status_deadline;
         let partition = self.inner.groups.partition_of(client_id);
@@ -125,7 +124,7 @@ impl Reader {
 }
 
 impl Inner {
-    /// Puts a question where its partition's leader is thought to be.
+    /// Queues a query in the lane of its partition's presumed leader.
     fn dispatch(self: &Arc<Self>, question: Question) {
         if Instant::now() >= question.until {
             question.reply.send(Err(StatusError::NoQuorum));
@@ -182,7 +181,7 @@ impl Inner {
         }
     }
 
-    /// Partitions with a replica here: a read point from the leader, then a look at the replica.
+    /// Serves queries for partitions with a local replica: gets read points from the leader, then reads the replicas.
     async fn ask_point(self: &Arc<Self>, target: NodeId, questions: BTreeMap<PartitionId, Vec<Question>>) {
         if questions.is_empty() {
             return;
@@ -195,7 +194,7 @@ impl Inner {
             .keys()
             .map(|partition| {
                 let group = GroupId::partition(*partition);
-                // Read now, after the questions arrived: this node's own vote is part of the proof.
+                // The saved term must be read after the queries arrived, because it is part of the proof of leadership.
                 Ask { group, saved_term: self.groups.handle(group).map(|h| h.log.saved_term()) }
             })
             .collect();
@@ -227,7 +226,7 @@ impl Inner {
         }
     }
 
-    /// With [`Mutant::PointReused`], a try without an answer takes the answer of an earlier one.
+    /// Under [`Mutant::PointReused`], replaces a failed result with an earlier read point.
     fn reused(&self, partition: PartitionId, answer: PointAnswer) -> PointAnswer {
         if !Mutant::PointReused.is_on() {
             return answer;
@@ -307,7 +306,8 @@ impl Inner {
         unheard.map(|claim| (client_id.clone(), claim)).collect()
     }
 
-    /// Partitions without a replica here: one hop to a node that has one, which asks its own read point.
+    /// Forwards queries for partitions without a local replica to a node that has one. That node gets its own read
+    /// point.
     async fn ask_whole(self: &Arc<Self>, target: NodeId, questions: Vec<Question>) {
         if questions.is_empty() {
             return;
@@ -316,7 +316,7 @@ impl Inner {
         let request = Bytes::from(StatusRequest { client_ids }.encode_to_vec());
         let span = trace::shared(questions.iter().map(|question| &question.span), |first| {
             let asked = questions.len();
-            tracing::info_span!(target: trace::TRACE, parent: first, "ask a node with a replica", questions = asked, node = %target)
+            tracing::info_span!(target: trace::TRACE, parent: first, "forward to a node with a replica", questions = asked, node = %target)
         });
         let asking = self.groups.mesh().call(target, Kind::Status as u32, 0, 0, request, READ_TRY);
         let reply = asking.instrument(span).await;
@@ -346,7 +346,7 @@ impl Inner {
         self.again(unanswered);
     }
 
-    /// Asks again after a pause, as new questions of a new request.
+    /// Retries the queries in a new request, after a delay.
     fn again(self: &Arc<Self>, questions: Vec<Question>) {
         if questions.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! Where the answer to a status question goes: to one waiter, or to an inbox that takes many at once.
+//! Delivers the result of a status query, either to a single waiter or to a receiver that accepts batches.
 
 use rollcall_contracts::{StatusAnswer, StatusError, StatusInbox};
 use std::sync::Arc;
@@ -6,16 +6,16 @@ use tokio::sync::oneshot;
 
 type Answer = Result<StatusAnswer, StatusError>;
 
-/// The way back of one question.
+/// The destination of one query's result.
 pub(crate) enum Reply {
-    /// Somebody waits for this one alone.
+    /// A caller that waits for this query only.
     One(oneshot::Sender<Answer>),
-    /// An asker with many questions under way.
+    /// A caller with many queries in flight.
     Inbox { inbox: Arc<dyn StatusInbox>, ticket: u64 },
 }
 
 impl Reply {
-    /// Answers at once. Nobody may wait any more: then it is lost, as it should be.
+    /// Sends the result immediately. The result is discarded if the caller is no longer waiting.
     pub(crate) fn send(self, answer: Answer) {
         match self {
             Reply::One(waiter) => {
@@ -26,7 +26,7 @@ impl Reply {
     }
 }
 
-/// Answers gathered for their inboxes; sent when dropped, one message for each inbox.
+/// Collects results, and sends one batch to each receiver when dropped.
 #[derive(Default)]
 pub(crate) struct Outbox {
     messages: Vec<Message>,

@@ -1,5 +1,5 @@
-//! The term check among the other voters: one task asks each peer one message for all groups that wait, and whoever
-//! comes while a round is under way joins the next.
+//! Confirms leadership by checking the saved terms of the other voters. In each round, one task sends a peer a single
+//! request for all waiting groups. A confirmation that arrives during a round joins the next round.
 
 use crate::{
     config::READ_TRY,
@@ -20,13 +20,13 @@ use tokio::{
     time::Instant,
 };
 
-/// Most confirmations that wait for a round.
+/// Maximum number of confirmations that wait for the next round.
 const WAITING_MAX: usize = 16_384;
 
-/// A voter that has not answered after this is no longer waited for alone.
+/// If a voter has not responded within this time, the next voter is queried as well.
 const PATIENCE: Duration = Duration::from_millis(5);
 
-/// The way into the term check.
+/// A handle for submitting confirmations to the term check task.
 #[derive(Clone)]
 pub(crate) struct TermCheck {
     waiting: mpsc::Sender<Waiting>,
@@ -42,14 +42,14 @@ struct Waiting {
 }
 
 impl TermCheck {
-    /// The way in, and the task that somebody must run.
+    /// Returns the handle, and the task that the caller must spawn.
     pub(crate) fn new(groups: Arc<Groups>) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let (waiting, queue) = mpsc::channel(WAITING_MAX);
         (TermCheck { waiting }, run(groups, queue))
     }
 
-    /// Whether, after this call, a quorum together with those confirmed already still had a saved term of at most
-    /// `term`.
+    /// Returns true if a quorum still had a saved term of at most `term` after this call began. The voters in
+    /// `confirmed` count toward the quorum without being queried.
     pub(crate) async fn confirm(
         &self,
         group: GroupId,
@@ -74,7 +74,7 @@ async fn run(groups: Arc<Groups>, mut queue: mpsc::Receiver<Waiting>) {
     }
 }
 
-/// One round: ends as soon as every waiter is answered, or every voter has answered or failed.
+/// Runs one round, which ends when every confirmation is decided or every voter has responded or failed.
 async fn round(groups: &Groups, mut waiting: Vec<Waiting>) {
     let now = Instant::now();
     waiting.retain(|w| w.until > now && !w.reply.is_closed());
@@ -86,7 +86,7 @@ async fn round(groups: &Groups, mut waiting: Vec<Waiting>) {
             }
         }
     }
-    // Usually one voter is enough; the next is asked when it fails or takes its time.
+    // One voter is usually enough. The next is queried only if the previous one fails or is slow.
     let mut peers: Vec<_> = asks.iter().collect();
     peers.sort_by_key(|(peer, _)| !groups.mesh().is_reached(**peer));
     let mut peers = peers.into_iter();
@@ -118,7 +118,7 @@ pub(crate) async fn ask(
     (peer, reply.ok().and_then(|bytes| ConfirmTermReply::decode(bytes).ok()))
 }
 
-/// Counts a voter's reply; returns those who still wait.
+/// Applies a voter's reply, and returns the confirmations that are still undecided.
 fn settle(waiting: Vec<Waiting>, peer: NodeId, reply: &ConfirmTermReply) -> Vec<Waiting> {
     let saved: BTreeMap<u32, u64> = reply.saved.iter().map(|s| (s.group, s.term)).collect();
     let mut still = Vec::with_capacity(waiting.len());
@@ -131,7 +131,7 @@ fn settle(waiting: Vec<Waiting>, peer: NodeId, reply: &ConfirmTermReply) -> Vec<
                     continue;
                 }
             }
-            // That voter has moved on: this leader may be deposed, and must not answer.
+            // The voter has a higher term, so this leader may be deposed and must not issue a read point.
             Some(_) => {
                 let _ = w.reply.send(false);
                 continue;
@@ -143,7 +143,7 @@ fn settle(waiting: Vec<Waiting>, peer: NodeId, reply: &ConfirmTermReply) -> Vec<
     still
 }
 
-/// Answers a peer's term check: this node's saved term of each group it has a replica of.
+/// Responds to a peer's term check with this node's saved term for each requested group that has a local replica.
 pub(crate) fn saved_terms(groups: &Groups, request: &ConfirmTermRequest) -> ConfirmTermReply {
     let saved = request
         .asks
@@ -151,7 +151,8 @@ pub(crate) fn saved_terms(groups: &Groups, request: &ConfirmTermRequest) -> Conf
         .filter_map(|ask| {
             let handle = groups.handle(GroupId(ask.group))?;
             let term = handle.log.saved_term();
-            // A node that cannot write may be stuck in an election that nobody else knows of. It must not veto the leader.
+            // A node that cannot write may be stuck in an election that no other node knows about. It must not veto the
+            // leader.
             (handle.is_active() || term <= ask.term).then_some(TermOf { group: ask.group, term })
         })
         .collect();

@@ -1,8 +1,8 @@
-//! Who waits for a change of one client, and is woken by the feed of its partition: a wake-up says only that it is worth
-//! looking again.
+//! Wakes the queries that wait for a client's status to change. A wake-up only means that the query should read the
+//! status again.
 //!
-//! Every node follows every feed, from its replica or from a peer that has one, so nobody who waits has to ask again
-//! and again, wherever the replicas are.
+//! Every node follows the feed of every partition, from a local replica or from a peer, so a waiting query never has to
+//! poll.
 
 use crate::{feeds::follower::FeedSink, groups::Groups};
 use parking_lot::Mutex;
@@ -11,7 +11,7 @@ use rollcall_types::{ClientId, FeedPosition, PartitionId};
 use std::{collections::HashMap, sync::Arc};
 use tokio::sync::watch;
 
-/// The clients that are waited for. As many as those who wait, whose number is bounded where they come from.
+/// The clients that queries are waiting for. The size is bounded because callers limit the number of waiting queries.
 pub(crate) struct Waiters {
     groups: Arc<Groups>,
     clients: Clients,
@@ -19,7 +19,7 @@ pub(crate) struct Waiters {
 
 type Clients = Arc<Mutex<HashMap<ClientId, watch::Sender<()>>>>;
 
-/// One who waits. Leaves when dropped.
+/// One query's registration for the changes of a client. Dropping it unregisters the query.
 pub(crate) struct Waiting {
     client_id: ClientId,
     clients: Clients,
@@ -31,7 +31,7 @@ impl Waiters {
         Waiters { groups, clients: Clients::default() }
     }
 
-    /// Waits for this client from now on.
+    /// Registers for the changes of this client from now on.
     pub(crate) fn enter(&self, client_id: &ClientId) -> Waiting {
         enter(&self.clients, client_id)
     }
@@ -42,7 +42,7 @@ fn enter(clients: &Clients, client_id: &ClientId) -> Waiting {
     Waiting { client_id: client_id.clone(), clients: Arc::clone(clients), changes }
 }
 
-/// Wakes those who wait for a client that this holds for.
+/// Wakes the waiters of every client for which `concerned` returns true.
 fn wake(clients: &Clients, concerned: impl Fn(&ClientId) -> bool) {
     for (_, changes) in clients.lock().iter().filter(|(client_id, _)| concerned(client_id)) {
         changes.send_replace(());
@@ -50,10 +50,10 @@ fn wake(clients: &Clients, concerned: impl Fn(&ClientId) -> bool) {
 }
 
 impl Waiting {
-    /// Woken since it entered, or since the last time.
+    /// Waits for a wake-up that occurred after the registration or the previous call.
     pub(crate) async fn woken(&mut self) {
         if self.changes.changed().await.is_err() {
-            // The sender stays as long as somebody waits, so this does not come about; it must not become a busy loop.
+            // The sender lives as long as any waiter, so this is unreachable. Blocking here guards against a busy loop.
             std::future::pending::<()>().await;
         }
     }
@@ -86,12 +86,12 @@ impl FeedSink for Waiters {
     }
 
     fn began(&self, partition: PartitionId, at: FeedPosition) {
-        // What changed before is not among the entries.
+        // Earlier changes will not be delivered as entries.
         self.gap(partition, at);
     }
 }
 
-/// Lets several sinks share one follower; they are called in order.
+/// Lets several sinks share one feed follower. The sinks are called in order.
 pub(crate) struct FanOutSink(pub(crate) Vec<Arc<dyn FeedSink>>);
 
 impl FeedSink for FanOutSink {

@@ -1,4 +1,4 @@
-//! The replica as openraft's state machine: apply in order, snapshot to a file, restore from one.
+//! Adapts a replica to openraft's state machine interface: applies entries in order, and saves and installs snapshots.
 
 use crate::replica::AnyReplica;
 use async_trait::async_trait;
@@ -10,23 +10,17 @@ use openraft::{
 use rollcall_storage::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use std::{io, sync::Arc};
 
-/// The snapshots of one group. Only the newest counts.
+/// Stores the snapshots of one group. Only the newest snapshot is used.
 #[async_trait]
 pub trait Snapshots: Send + Sync + 'static {
-    /// Keeps a snapshot, durably, in place of the one before. One that covers less than what is kept is dropped.
-    ///
-    /// # Errors
-    /// When it is not kept.
+    /// Durably replaces the stored snapshot. A snapshot that is older than the stored one is discarded.
     async fn save(&self, meta: SnapshotMeta, content: Vec<u8>) -> io::Result<()>;
 
-    /// The newest snapshot, if there is one.
-    ///
-    /// # Errors
-    /// When it cannot be read.
+    /// Loads the newest snapshot, if there is one.
     async fn load(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>>;
 }
 
-/// openraft's side of one replica.
+/// The openraft state machine of one replica.
 pub(crate) struct Machine {
     replica: Arc<dyn AnyReplica>,
     snapshots: Arc<dyn Snapshots>,
@@ -78,7 +72,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// Builds a snapshot beside the running machine.
+/// Builds a snapshot while the state machine keeps running.
 pub(crate) struct Builder {
     replica: Arc<dyn AnyReplica>,
     snapshots: Arc<dyn Snapshots>,
@@ -96,14 +90,11 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-/// Away from the tasks, since it takes as long as the state is large.
-///
-/// # Errors
-/// When the work panics.
+/// Runs slow work, such as encoding a large state, on a blocking thread. Fails if the work panics.
 pub async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     #[cfg(feature = "simulation")]
     if rollcall_storage::simulation::now_ms().is_some() {
-        // A thread of its own would run at a moment that no seed decides.
+        // A separate thread would make the simulation nondeterministic.
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)

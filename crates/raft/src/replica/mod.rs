@@ -1,6 +1,6 @@
-//! One replica of one group's state: the rules' value, the log position it stands at, and who waits for a position.
+//! One replica of a group: its state, its applied log position, and notifications when that position advances.
 //!
-//! What does not belong here: Raft itself (`machine`), and any decision of the rules.
+//! `machine` connects a replica to openraft.
 
 pub(crate) mod machine;
 pub(crate) mod partition;
@@ -28,48 +28,37 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Encodes a state as it was when this was made.
+/// A closure that encodes the state as it was when the closure was created.
 pub(crate) type Encoding = Box<dyn FnOnce() -> Result<Vec<u8>, PayloadError>>;
 
 /// A state that is replicated through a log.
 pub trait Replicated: Sized + Send + Sync + 'static {
-    /// What enters the log.
+    /// The content of a log entry.
     type Command;
-    /// What its proposer hears.
+    /// The result that the proposer of a command receives.
     type Outcome;
-    /// Cluster time of the last command applied; 0 before the first.
+    /// Returns the cluster time of the last applied command, or 0 before the first.
     fn time(&self) -> ClusterTime;
-    /// What clocks said at its times.
+    /// Returns the mapping from cluster time to wall-clock time.
     fn real_time(&self) -> &RealTime;
-    /// Applies one command at its position. Never fails: every refusal is an outcome.
+    /// Applies the command at the given log index. Never fails: a rejection is an outcome.
     fn apply(&mut self, index: LogIndex, command: Self::Command) -> Self::Outcome;
-    /// [`Self::encode`] of a copy, to be run while the log goes on, where copying is much faster than encoding.
+    /// Copies the state and returns a closure that encodes the copy while further entries are applied. Implement it if
+    /// copying is much faster than [`Self::encode`].
     fn encode_later(&self) -> Option<Encoding> {
         None
     }
-    /// Becomes the state of a snapshot.
+    /// Replaces this state with the state from a snapshot.
     fn replace(&mut self, restored: Self) {
         *self = restored;
     }
-    /// The state as a snapshot holds it.
-    ///
-    /// # Errors
-    /// When it cannot be encoded.
+    /// Encodes the state for a snapshot.
     fn encode(&self) -> Result<Vec<u8>, PayloadError>;
-    /// The reverse of [`Self::encode`].
-    ///
-    /// # Errors
-    /// When the bytes are no state of a known version.
+    /// Decodes the output of [`Self::encode`].
     fn decode(bytes: &[u8]) -> Result<Self, PayloadError>;
-    /// Reads a command as the log holds it.
-    ///
-    /// # Errors
-    /// When the bytes are no command of a known version.
+    /// Decodes a command from a log entry.
     fn decode_command(bytes: &[u8]) -> Result<Self::Command, PayloadError>;
-    /// An outcome as its proposer reads it.
-    ///
-    /// # Errors
-    /// When it cannot be encoded.
+    /// Encodes an outcome for its proposer.
     fn encode_outcome(outcome: &Self::Outcome) -> Result<Vec<u8>, PayloadError>;
 }
 
@@ -78,12 +67,13 @@ pub struct Replica<S> {
     applied: RwLock<Applied<S>>,
     position: watch::Sender<Position>,
     clock: Arc<GroupClock>,
-    /// Of the state; here, so that whoever asks need not wait for a look at it.
+    /// Cached from the state, so that readers need not lock the state.
     real_time_ahead_ms: AtomicI64,
     growth: Mutex<Growth>,
 }
 
-/// The commands that were applied since the last snapshot was taken or restored, and the size of that.
+/// The number and size of the commands applied since the last snapshot was taken or restored, and the size of that
+/// snapshot.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Growth {
     pub(crate) entries: u64,
@@ -91,9 +81,8 @@ pub(crate) struct Growth {
     pub(crate) snapshot_bytes: u64,
 }
 
-/// The state and how far the log is applied to it.
+/// The state and the last log entry applied to it.
 pub struct Applied<S> {
-    /// The rules' value.
     pub state: S,
     last: Option<LogId>,
     membership: StoredMembership,
@@ -106,29 +95,27 @@ impl<S> Applied<S> {
         Applied { state, last: None, membership: StoredMembership::default(), restored }
     }
 
-    /// How often the state was replaced by a snapshot: it did not grow out of the one before then.
+    /// Returns how many times a snapshot has replaced the state.
     pub(crate) fn restored(&self) -> u64 {
         self.restored
     }
 
-    /// Index of the last entry applied; 0 before the first.
+    /// Returns the index of the last applied entry, or 0 before the first.
     #[must_use]
     pub fn index(&self) -> LogIndex {
         LogIndex(self.last.as_ref().map_or(0, |l| l.index))
     }
 }
 
-/// How far a replica has come: index and term of the last entry applied.
+/// The index and term of the last entry that a replica has applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Position {
-    /// Index of the last entry applied.
     pub index: u64,
-    /// Term of that entry.
     pub term: u64,
 }
 
 impl<S: Replicated> Replica<S> {
-    /// A replica at the beginning of its log.
+    /// Creates a replica that has not applied any entry.
     pub fn new(state: S) -> Self {
         Self::with_clock(state, Arc::default())
     }
@@ -144,31 +131,30 @@ impl<S: Replicated> Replica<S> {
         }
     }
 
-    /// The state, held still for the time of a look. One look at a time: see [`Reading`].
+    /// Locks the state for reading. A thread must not hold two guards for the same state; see [`Reading`].
     pub fn read(&self) -> Reading<'_, Applied<S>> {
         Reading::of(&self.applied)
     }
 
-    /// Cluster time now, as this replica reckons it: what its leader puts into a command. Every replica keeps it up, so
-    /// that whoever leads next goes on from the same time.
+    /// Returns the current cluster time, which the leader puts into commands. Every replica tracks it, so that a new
+    /// leader continues from the same time.
     pub fn now(&self) -> ClusterTime {
         self.clock.now()
     }
 
-    /// Real time now, as this replica estimates it.
+    /// Returns this replica's estimate of the current real time.
     pub fn real_now(&self) -> ClusterTime {
         ClusterTime(self.now().0.saturating_add_signed(self.real_time_ahead_ms.load(Ordering::Relaxed)))
     }
 
-    /// How many milliseconds this machine's clock is ahead of cluster time, where all go by another number. The leader has it
-    /// noted.
+    /// Returns the offset of this machine's wall clock from cluster time, in milliseconds, if it differs too much from
+    /// the offset in the log. The leader then proposes the new offset.
     pub fn real_time_to_note(&self) -> Option<i64> {
         let (clock, now) = (wall_clock(), self.now());
         let off_ms = clock.0.abs_diff(self.real_now().0);
         (off_ms > REAL_TIME_OFF_MS_MAX).then(|| clock.0.wrapping_sub(now.0).cast_signed())
     }
 
-    /// How far this replica has come.
     pub fn position(&self) -> Position {
         *self.position.borrow()
     }
@@ -177,15 +163,15 @@ impl<S: Replicated> Replica<S> {
         *self.growth.lock()
     }
 
-    /// Sees every move of [`Self::position`].
+    /// Subscribes to changes of [`Self::position`].
     pub fn watch(&self) -> watch::Receiver<Position> {
         self.position.subscribe()
     }
 }
 
-/// What the Raft side needs of a replica, whatever its state.
+/// The type-erased interface through which Raft uses a replica.
 pub(crate) trait AnyReplica: Send + Sync + 'static {
-    /// The encoded outcome; empty unless a proposer waits for it.
+    /// Applies an entry and returns the encoded outcome, which is empty unless `is_awaited` is true.
     fn apply(&self, entry: &Entry, is_awaited: bool) -> io::Result<Vec<u8>>;
     fn applied(&self) -> (Option<LogId>, StoredMembership);
     fn snapshot(&self) -> io::Result<(Option<LogId>, StoredMembership, Vec<u8>)>;
@@ -212,7 +198,7 @@ impl<S: Replicated> AnyReplica for Replica<S> {
         let log_id = entry.log_id();
         let outcome = match &entry.payload {
             EntryPayload::Normal(bytes) => {
-                // Decoded before the lock is taken: readers wait only for the rules.
+                // Decode before taking the lock, so that readers wait only while the command is applied.
                 let command = S::decode_command(bytes.as_ref()).map_err(io::Error::other)?;
                 let mut applied = self.applied.write();
                 let outcome = applied.state.apply(LogIndex(log_id.index), command);

@@ -1,8 +1,8 @@
-//! What one partition's group replicates: who holds which client id, and the retained messages, side by side in one log
-//! and one snapshot.
+//! The replicated state of one partition: claims on client ids, and retained messages. Both share one log and one
+//! snapshot.
 //!
-//! Retained messages came later, so they stand behind the presence part wherever something is stored or sent: bytes
-//! without them are read as ever, and written as ever while there is nothing retained.
+//! For compatibility, retained messages are encoded as an optional tail after the presence data. Bytes without the tail
+//! remain readable, and the tail is omitted while nothing is retained.
 
 use crate::{
     backup::restore::{PartitionRestore, RestoreOutcome, RestorePart},
@@ -19,38 +19,37 @@ use rollcall_types::{ClusterTime, LogIndex, PartitionId, RealTime};
 /// The state of one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Partition {
-    /// Who holds which client id.
+    /// The claims on the partition's client ids.
     pub presence: PartitionState,
-    /// The retained messages of its topics.
+    /// The retained messages of the partition's topics.
     pub retained: RetainedState,
-    /// How far it is with a backup, where it ever was given one.
+    /// The progress of restoring a backup, if a restore was ever started.
     pub restored: Option<PartitionRestore>,
 }
 
 /// One log entry of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionEntry {
-    /// Claims, releases, housekeeping; and the time.
+    /// Claims, releases and maintenance steps, with the entry's cluster time.
     pub presence: PartitionCommand,
-    /// Retained messages.
     pub retained: RetainedCommand,
-    /// A part of a backup.
+    /// A part of a backup to restore.
     pub restore: Option<RestorePart>,
 }
 
-/// What the proposers of one log entry hear.
+/// The results that the proposers of one log entry receive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionOutcome {
-    /// For each presence batch an outcome for each operation.
+    /// One outcome per operation, for each presence batch.
     pub presence: Vec<Vec<Outcome>>,
-    /// The same for each batch of retained messages.
+    /// One outcome per operation, for each batch of retained messages.
     pub retained: Vec<Vec<RetainedOutcome>>,
-    /// What became of the part of a backup, if there was one.
+    /// The outcome of restoring the entry's backup part, if it had one.
     pub restore: Option<RestoreOutcome>,
 }
 
 impl Partition {
-    /// Before the first log entry.
+    /// Creates the state before the first log entry.
     #[must_use]
     pub fn new(partition: PartitionId, limits: PartitionLimits) -> Partition {
         let presence = PartitionState::new(partition, limits);
@@ -67,7 +66,7 @@ impl PartitionEntry {
     }
 }
 
-/// The oldest version that can say all of these outcomes.
+/// Returns the oldest format version that can represent all of these outcomes.
 pub(crate) fn version_of_outcomes<'a>(outcomes: impl IntoIterator<Item = &'a Outcome>) -> u8 {
     outcomes.into_iter().map(Outcome::format_version).max().unwrap_or(FORMAT_VERSION)
 }
@@ -92,8 +91,8 @@ impl Replicated for Partition {
         self.presence.real_time()
     }
 
-    /// Presence first: a node that the same entry fences keeps nothing any more. A backup comes last: whether there is
-    /// room for it is decided when nobody else can bring anything.
+    /// Applies presence first, so that a node fenced by this entry cannot retain messages in it. The backup part is
+    /// applied last, so that the check whether it can be restored sees all other changes in the entry.
     fn apply(&mut self, index: LogIndex, entry: PartitionEntry) -> PartitionOutcome {
         let presence = self.presence.apply(index, entry.presence);
         let at = self.presence.time();

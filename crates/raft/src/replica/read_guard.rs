@@ -1,11 +1,13 @@
-//! A look at a replica's state. Whoever holds one and takes another of the same state may wait for ever: as soon as somebody
-//! waits to write between the two, the second look waits for the writer, and the writer for the first look. A build with
-//! assertions refuses the second one at once, whether anybody writes or not.
+//! A read guard for a replica's state that detects recursive locking.
+//!
+//! A thread that takes a second guard for the same state can deadlock: if a writer starts to wait in between, the
+//! second guard waits for the writer, and the writer waits for the first guard. Builds with debug assertions panic on
+//! the second guard, even if no writer is waiting.
 
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::ops::Deref;
 
-/// See the module.
+/// A read lock on a replica's state. A thread must not hold two for the same state.
 pub struct Reading<'a, S> {
     applied: RwLockReadGuard<'a, S>,
     #[cfg(debug_assertions)]
@@ -40,13 +42,13 @@ mod held {
         static HELD: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
     }
 
-    /// This thread looks at the state at this address.
+    /// Marks that this thread holds a read lock on the state at this address.
     pub(crate) struct Held(usize);
 
     impl Held {
         pub(crate) fn new(address: usize) -> Self {
             HELD.with_borrow_mut(|held| {
-                assert!(!held.contains(&address), "a state is looked at by a thread that looks at it already");
+                assert!(!held.contains(&address), "this thread already holds a read lock on this replica's state");
                 held.push(address);
             });
             Held(address)
@@ -55,7 +57,7 @@ mod held {
 
     impl Drop for Held {
         fn drop(&mut self) {
-            // At the end of a thread there may be no list any more.
+            // The thread-local list may already be destroyed when the thread exits.
             let _ = HELD.try_with(|held| held.borrow_mut().retain(|address| *address != self.0));
         }
     }

@@ -1,4 +1,4 @@
-//! What the groups of this node answer to the calls and snapshots of peers.
+//! Handles the calls and snapshots that peers send to this node's groups.
 
 use super::Replication;
 use crate::{
@@ -25,14 +25,14 @@ use rollcall_proto::{
 use rollcall_types::{ClientId, GroupId};
 use std::{sync::Arc, time::Duration};
 
-/// Most ids in one status request of a peer.
+/// Maximum number of client ids in one status request from a peer.
 const STATUS_IDS_MAX: usize = 4096;
 
 impl Replication {
-    /// Answers a peer.
+    /// Handles a call from a peer.
     ///
     /// # Errors
-    /// A sentence for the peer when the call cannot be read or the group is not here.
+    /// A message for the peer, if the call cannot be decoded or the group has no replica on this node.
     pub fn answer_peer(&self, kind: Kind, call: PeerCall) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
             match kind {
@@ -69,7 +69,8 @@ impl Replication {
                     written(&retained_reply(hosted.proposer.retain(batch).await))
                 }
                 Kind::RetainedRead => {
-                    let partition = GroupId(call.group).as_partition().ok_or("the cluster group retains nothing")?;
+                    let partition =
+                        GroupId(call.group).as_partition().ok_or("the cluster group has no retained messages")?;
                     self.retained.answer_peer(partition, &call.payload).await
                 }
                 Kind::PresenceRead => {
@@ -94,15 +95,13 @@ impl Replication {
                     written(&follower::answer_peer(&self.groups, partition, &request).await?)
                 }
                 Kind::Status => written(&self.statuses(read::<StatusRequest>(call.payload)?).await?),
-                other => Err(format!("{other:?} is not answered here")),
+                other => Err(format!("the replication layer does not handle {other:?} calls")),
             }
         })
     }
 
-    /// Installs a snapshot that a leader sent, or takes a state that this node asked for.
-    ///
-    /// # Errors
-    /// A sentence for the leader.
+    /// Installs a snapshot from a leader, or accepts a group state that this node requested. An error is returned to
+    /// the sender.
     pub fn answer_snapshot<'a>(
         &'a self,
         group: u32,
@@ -117,21 +116,24 @@ impl Replication {
                 return self.handle(group)?.receive_snapshot(head, data).await;
             }
             let hosted = self.inboxes_here(group)?;
-            let _turn = self.pulls.try_acquire().map_err(|_| "other inbox groups are pulling their messages")?;
+            let _turn = self
+                .pulls
+                .try_acquire()
+                .map_err(|_| "too many inbox group snapshots are being received; retry later")?;
             let receiving = hosted.messages().receive_snapshot(hosted.handle(), &**self.groups.mesh(), head, data);
             // A closed replica is erased, and must not pull messages after that.
             hosted.stop.run_until_cancelled(receiving).await.ok_or("the replica has been closed")?
         })
     }
 
-    /// Status questions that a peer without a replica passes on: asked here as this node's own.
+    /// Runs the status queries that a peer without a replica has forwarded.
     async fn statuses(&self, request: StatusRequest) -> Result<StatusReply, String> {
         if request.client_ids.len() > STATUS_IDS_MAX {
             return Err(format!("more than {STATUS_IDS_MAX} ids in one request"));
         }
         let answers = join_all(request.client_ids.iter().map(|id| async move {
             let client_id = ClientId::new(id).ok()?;
-            // Answered from here or not at all, so that no question circles.
+            // The query is never forwarded again, which prevents loops.
             self.groups.answering_replica_of(self.groups.partition_of(&client_id))?;
             let answer = self.reader.status(client_id).await.ok()?;
             Some(answer)
@@ -169,11 +171,12 @@ fn read<M: Message + Default>(payload: Bytes) -> Result<M, String> {
     M::decode(payload).map_err(|e| e.to_string())
 }
 
-/// A proposal of a peer. It is answered here or refused with the leader's name, never passed on, so that none circles.
+/// Decodes a forwarded proposal and checks its hop count. To prevent loops, a node that is not the leader responds with
+/// a leader hint instead of forwarding the proposal again.
 fn forwarded(payload: Bytes) -> Result<ProposeRequest, String> {
     let request = read::<ProposeRequest>(payload)?;
     if request.hops > FORWARD_HOPS_MAX {
-        return Err(format!("forwarded {} times, at most {FORWARD_HOPS_MAX} is allowed", request.hops));
+        return Err(format!("the proposal was forwarded {} times; the limit is {FORWARD_HOPS_MAX}", request.hops));
     }
     Ok(request)
 }

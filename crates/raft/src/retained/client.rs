@@ -1,5 +1,5 @@
-//! The store of retained messages over the groups: changes go to the leader of the topic's partition, questions to every
-//! partition that can hold a matching topic.
+//! The store of retained messages on top of the Raft groups. Changes go to the leader of the topic's partition, and
+//! queries go to every partition that can hold a matching topic.
 
 use crate::{
     config::OPERATION_BYTES_MAX,
@@ -22,14 +22,14 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Implements [`RetainedStore`] over the groups.
+/// Implements [`RetainedStore`] on top of the Raft groups.
 pub struct RetainedClient {
     groups: Arc<Groups>,
     reads: RetainedReads,
     serving: ArcSwapOption<Serving>,
 }
 
-/// The queues of the incarnation that serves now.
+/// The queues of the incarnation that currently serves clients.
 struct Serving {
     queues: Vec<(mpsc::Sender<QueuedRetained>, Arc<Turns>)>,
     stop: CancellationToken,
@@ -42,7 +42,7 @@ impl RetainedClient {
         RetainedClient { groups, reads, serving: ArcSwapOption::empty() }
     }
 
-    /// Begins to serve as this incarnation.
+    /// Starts the queues for a new incarnation.
     pub fn begin(&self, source: Owner) {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
@@ -59,7 +59,7 @@ impl RetainedClient {
         self.serving.store(Some(Arc::new(Serving { queues, stop, tasks })));
     }
 
-    /// Ends the incarnation: everything that waits is refused, and what is under way has an unknown outcome.
+    /// Stops the incarnation's queues. Queued changes fail, and changes in flight have an unknown outcome.
     pub async fn end(&self) {
         if let Some(serving) = self.serving.swap(None) {
             serving.stop.cancel();
@@ -86,7 +86,8 @@ impl RetainedClient {
         })
     }
 
-    /// Changes that were asked for here are known before a question is answered here.
+    /// Waits for the outcome of the changes already submitted on this node, so that a later query on this node sees
+    /// them.
     async fn earlier_changes(&self, partition: PartitionId) {
         let serving = self.serving.load_full();
         if let Some((_, turns)) = serving.as_ref().and_then(|serving| serving.queues.get(usize::from(partition.0))) {
@@ -98,7 +99,7 @@ impl RetainedClient {
         partition_of(topic, self.groups.topology().partitions)
     }
 
-    /// Answers a peer without a replica.
+    /// Handles a query from a peer that has no replica of the partition.
     pub(crate) async fn answer_peer(&self, partition: PartitionId, request: &[u8]) -> Result<Bytes, String> {
         self.reads.answer_peer(partition, request).await
     }

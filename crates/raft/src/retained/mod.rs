@@ -1,4 +1,4 @@
-//! Retained messages in the partitions' logs.
+//! Replicates retained messages through the Raft logs of the partitions.
 
 pub(crate) mod client;
 pub(crate) mod pending;

@@ -1,11 +1,12 @@
-//! Changes of retained messages that were asked for on this node and whose outcome is not known yet. A question on this node
-//! waits for those before it, so that whoever publishes here and then subscribes here finds what was published, also where
-//! nobody acknowledged it.
+//! Tracks the changes to retained messages that were submitted on this node and have no outcome yet. A query on this
+//! node waits for the earlier changes, so a client that publishes and then subscribes here gets the message even if the
+//! publish was not acknowledged.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::timeout};
 
-/// The changes of one partition, by their turn. As many as its queue holds.
+/// The pending changes of one partition, in submission order. The capacity of the partition's queue limits their
+/// number.
 #[derive(Default)]
 pub(crate) struct Turns(watch::Sender<Waiting>);
 
@@ -15,14 +16,14 @@ struct Waiting {
     turns: BTreeSet<u64>,
 }
 
-/// One change, until it is dropped.
+/// Marks one change as pending until the guard is dropped.
 pub(crate) struct Turn {
     number: u64,
     turns: Arc<Turns>,
 }
 
 impl Turns {
-    /// A change is asked for.
+    /// Registers a newly submitted change.
     pub(crate) fn take(self: &Arc<Self>) -> Turn {
         let mut number = 0;
         self.0.send_modify(|waiting| {
@@ -33,11 +34,11 @@ impl Turns {
         Turn { number, turns: Arc::clone(self) }
     }
 
-    /// Until the outcome of every change is known that was asked for before, in this time at most.
+    /// Waits until every change registered before this call has an outcome, or until the timeout passes.
     pub(crate) async fn earlier_ones(&self, within: Duration) {
         let now = self.0.borrow().next;
         let mut turns = self.0.subscribe();
-        // What takes longer has no quorum, and neither has the question.
+        // The timeout is ignored: a change that takes longer has no quorum, so the query will fail as well.
         let _ =
             timeout(within, turns.wait_for(|waiting| waiting.turns.first().is_none_or(|first| *first >= now))).await;
     }

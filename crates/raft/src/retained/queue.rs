@@ -1,5 +1,5 @@
-//! Changes of retained messages of one incarnation in one partition, from the asking node's side: sent in batches, one
-//! after the other, each under a number of its own and repeated under it until its outcome is known.
+//! Sends one incarnation's changes to retained messages to a partition's leader. Changes are sent in numbered batches,
+//! one batch at a time, and a batch is retried with the same number until its outcome is known.
 
 use crate::{
     config::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, FORWARD_HOPS_MAX, PROPOSE_TRY, RETAINED_WAITING_MAX, RETRY_PAUSE},
@@ -22,15 +22,15 @@ use std::{collections::VecDeque, sync::Arc};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// One change, and who waits for it, if anybody does.
+/// A queued change, with a reply channel if the caller waits for the result.
 pub(crate) struct QueuedRetained {
     pub(crate) operation: RetainedOperation,
     pub(crate) reply: Option<oneshot::Sender<Result<(), RetainError>>>,
-    /// Dropped with it: questions wait for that.
+    /// Queries on this node wait until this guard is dropped.
     pub(crate) turn: Option<Turn>,
 }
 
-/// The queue of one partition.
+/// The queue of changes to retained messages for one partition.
 pub(crate) struct RetainedQueue {
     pub(crate) partition: PartitionId,
     pub(crate) source: Owner,
@@ -39,7 +39,7 @@ pub(crate) struct RetainedQueue {
 }
 
 impl RetainedQueue {
-    /// The way in, and the task that somebody must run.
+    /// Returns the queue's sender and a task that the caller must run.
     pub(crate) fn open(self) -> (mpsc::Sender<QueuedRetained>, impl Future<Output = ()> + Send + 'static) {
         let (sender, queue) = mpsc::channel(RETAINED_WAITING_MAX);
         (sender, self.run(queue))
@@ -63,7 +63,7 @@ impl RetainedQueue {
                 received.push(more);
             }
             waiting.extend(received.drain(..));
-            // Whoever gave up before the change was sent anywhere may be sure that it never happens.
+            // Drop unsent changes whose callers have stopped waiting, so that those changes are never applied.
             waiting.retain(|queued| queued.reply.as_ref().is_none_or(|reply| !reply.is_closed()));
             let operations = batch_of(&waiting);
             if operations.is_empty() {
@@ -81,10 +81,10 @@ impl RetainedQueue {
                 answer(queued, outcome);
             }
         }
-        // Those that still wait hear that this node serves no more: their ways back are dropped.
+        // Dropping the remaining reply channels tells their callers that this node has stopped serving.
     }
 
-    /// Repeats the batch until its outcomes are known. Ends by itself only with the incarnation.
+    /// Proposes the batch and retries until its outcomes are known. The caller cancels it when the incarnation ends.
     async fn settle(&self, batch: &RetainedBatch) -> Vec<RetainedOutcome> {
         let group = GroupId::partition(self.partition);
         let count = batch.operations.len();
@@ -133,7 +133,6 @@ impl RetainedQueue {
     }
 }
 
-/// Reads a peer's answer.
 fn retained_answer(reply: &[u8]) -> RetainedAnswer {
     match ProposeReply::decode(reply).ok().and_then(|r| r.answer) {
         Some(propose_reply::Answer::Outcomes(bytes)) => payload::decode(&bytes).map_err(|_| ProposeAnswer::Unavailable),
@@ -142,7 +141,7 @@ fn retained_answer(reply: &[u8]) -> RetainedAnswer {
     }
 }
 
-/// Puts an answer on the wire.
+/// Encodes the result of a batch as the reply to a peer.
 pub(crate) fn retained_reply(answer: RetainedAnswer) -> ProposeReply {
     match answer {
         Ok(outcomes) => match payload::encode(&outcomes) {
@@ -153,7 +152,7 @@ pub(crate) fn retained_reply(answer: RetainedAnswer) -> ProposeReply {
     }
 }
 
-/// As many of those that wait, from the first on, as a batch may hold.
+/// Returns the operations from the front of the queue that fit in one batch.
 fn batch_of(waiting: &VecDeque<QueuedRetained>) -> Vec<RetainedOperation> {
     let mut bytes = 0;
     let mut operations = Vec::new();
@@ -171,7 +170,11 @@ fn answer(queued: QueuedRetained, outcome: RetainedOutcome) {
     let result = match outcome {
         RetainedOutcome::Kept | RetainedOutcome::Cleared => Ok(()),
         RetainedOutcome::Refused(refusal) => {
-            tracing::debug!(topic = queued.operation.topic(), ?refusal, "a message is not retained");
+            tracing::debug!(
+                topic = queued.operation.topic(),
+                ?refusal,
+                "a message was not retained because a limit is reached"
+            );
             metrics::counter!(crate::metrics::RETAINED_REFUSED).increment(1);
             Err(RetainError::LimitReached)
         }

@@ -1,5 +1,5 @@
-//! Which retained messages a filter matches in one partition, at a read point: from the replica here, or in one hop from
-//! a node that has one.
+//! Reads the retained messages of one partition that match a filter, at a read point. It uses the local replica, or
+//! makes a single call to a node that has one.
 
 use crate::{
     config::{READ_TRY, RETAINED_LOOKS_PER_PAGE, RETAINED_PAGE_BYTES, RETAINED_PER_PAGE, RETRY_PAUSE},
@@ -18,21 +18,20 @@ use tokio::time::Instant;
 const PAGE: PageLimits =
     PageLimits { messages: RETAINED_PER_PAGE, bytes: RETAINED_PAGE_BYTES, looks: RETAINED_LOOKS_PER_PAGE };
 
-/// What a node without a replica asks.
+/// The page request that a node without a replica sends to a peer.
 #[derive(Serialize, Deserialize)]
 struct Question {
     filter: String,
     from: Option<RetainedCursor>,
 }
 
-/// Reads retained messages.
 pub(crate) struct RetainedReads {
     pub(crate) groups: Arc<Groups>,
     pub(crate) reader: Arc<Reader>,
 }
 
 impl RetainedReads {
-    /// One page, within the status deadline; `None` when it cannot be known now.
+    /// Reads one page. Returns `None` if no replica can serve it within the status deadline.
     pub(crate) async fn page(
         &self,
         partition: PartitionId,
@@ -62,7 +61,7 @@ impl RetainedReads {
         None
     }
 
-    /// From the replica here, once it stands at a read point taken after this call.
+    /// Reads one page from the local replica, once that has reached a read point obtained after this call started.
     async fn page_here(&self, partition: PartitionId, filter: &str, from: Option<&RetainedCursor>) -> Option<Page> {
         if !self.reader.caught_up(partition).await {
             return None;
@@ -74,12 +73,12 @@ impl RetainedReads {
         Some(page)
     }
 
-    /// Answers a peer from here or not at all, so that no question circles.
+    /// Handles a peer's page request locally. The request is never forwarded, so it cannot loop between nodes.
     pub(crate) async fn answer_peer(&self, partition: PartitionId, request: &[u8]) -> Result<Bytes, String> {
         let question: Question = payload::decode(request).map_err(|e| e.to_string())?;
         rollcall_types::check_topic_filter(&question.filter).map_err(|e| e.to_string())?;
         let page = self.page_here(partition, &question.filter, question.from.as_ref()).await;
-        let page = page.ok_or("no read point in time, or no replica here")?;
+        let page = page.ok_or("this node has no replica of the partition, or did not get a read point in time")?;
         let recent = (!page.recent.is_empty()).then_some(&page.recent);
         payload::encode_with_tail(&page, recent).map(Bytes::from).map_err(|e| e.to_string())
     }

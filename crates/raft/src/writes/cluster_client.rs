@@ -1,4 +1,4 @@
-//! Changes of the cluster state, from any node: proposed at the cluster group's leader.
+//! Proposes changes of the cluster state to the cluster group's leader, from any node.
 
 use crate::{
     config::{FORWARD_HOPS_MAX, PROPOSE_TRY, RETRY_PAUSE},
@@ -20,19 +20,19 @@ use tokio::time::Instant;
 /// Proposes changes of the cluster state.
 pub struct ClusterClient {
     groups: Arc<Groups>,
-    /// What the members read, as they reported to this node while it led: the newest format version by incarnation.
+    /// Each member's incarnation and newest readable format version, as reported to this node while it was the leader.
     reads: Mutex<BTreeMap<NodeId, (Incarnation, u8)>>,
 }
 
-/// Why a change has no outcome.
+/// The reason why a change has no known outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChangeError {
-    /// No quorum answered in time. Whether it was applied is unknown.
-    #[error("the cluster group did not answer in time")]
+    /// No quorum responded in time. The change may or may not have been applied.
+    #[error("the cluster group did not respond in time")]
     Unavailable,
 }
 
-/// One try at one node.
+/// The result of one attempt to propose a change at one node.
 enum Tried {
     Outcome(ClusterOutcome),
     Elsewhere(NodeId),
@@ -44,13 +44,14 @@ impl ClusterClient {
         ClusterClient { groups, reads: Mutex::default() }
     }
 
-    /// Notes the newest format version of changes that a member reads; 0 where it does not say.
+    /// Records the newest format version that a member can read. `version` is 0 if the member does not report one.
     pub fn member_reads(&self, member: Owner, version: u32) {
         let version = u8::try_from(version).unwrap_or(u8::MAX).max(FORMAT_VERSION_READ_BY_ALL);
         self.reads.lock().insert(member.node, (member.incarnation, version));
     }
 
-    /// Whether all who serve could read a change of this format version; `None` until each has reported.
+    /// Returns whether all serving members can read this format version, or `None` while that depends on a member that
+    /// has not reported yet.
     fn is_read_by_all(&self, version: u8) -> Option<bool> {
         let applied = self.groups.cluster().replica.read();
         if version <= applied.state.format_version_in_use() {
@@ -63,13 +64,15 @@ impl ClusterClient {
         is_read_by(others, version, &self.reads.lock())
     }
 
-    /// Whether changes of this format version may be proposed: all who serve read them, and no way back is to be kept open.
+    /// Returns true if changes in this format version may be proposed: all serving members can read it, and it does not
+    /// prevent a rollback that must remain possible.
     #[must_use]
     pub fn writes(&self, version: u8) -> bool {
         version <= self.groups.format_version_max() && self.is_read_by_all(version) == Some(true)
     }
 
-    /// The newest format version of changes that all who serve read, as far as they have reported to this node while it led.
+    /// Returns the newest format version that all serving members can read, based on their reports to this node while
+    /// it was the leader.
     #[must_use]
     pub fn read_by_all(&self) -> u8 {
         let newer = (FORMAT_VERSION_READ_BY_ALL..=CLUSTER_FORMAT_VERSION).rev();
@@ -79,11 +82,8 @@ impl ClusterClient {
             .unwrap_or(FORMAT_VERSION_READ_BY_ALL)
     }
 
-    /// Proposes a change and waits for its outcome. Every change is idempotent or harmless when repeated, so a try
-    /// whose outcome is unknown is repeated until the deadline.
-    ///
-    /// # Errors
-    /// When the deadline passes.
+    /// Proposes a change and waits for its outcome. An attempt with an unknown outcome is retried until the deadline,
+    /// which is safe because every change is idempotent or harmless when repeated.
     pub fn change<'a>(
         &'a self,
         change: &'a ClusterChange,
@@ -109,10 +109,8 @@ impl ClusterClient {
         })
     }
 
-    /// Proposes a change at this node as the leader of this very term, and nowhere else.
-    ///
-    /// # Errors
-    /// When this node does not lead in that term, or no quorum answered in time.
+    /// Proposes a change only if this node is the leader in exactly this Raft term. Fails if it is not, or if no quorum
+    /// responds in time.
     pub fn change_in_term(
         &self,
         change: ClusterChange,
@@ -141,7 +139,7 @@ impl ClusterClient {
             return Tried::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers));
         }
         match self.is_read_by_all(change.format_version()) {
-            // Its proposer has asked every member.
+            // The proposer of this change has already checked with every member.
             _ if matches!(change, ClusterChange::AdoptFormat { .. }) => {}
             Some(true) => {}
             Some(false) => return Tried::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers)),
@@ -171,8 +169,8 @@ impl ClusterClient {
         }
     }
 
-    /// Answers a peer's proposal. It is never passed on: a node that does not lead names the leader, so a proposal
-    /// cannot circle.
+    /// Handles a proposal from a peer. A node that is not the leader returns the leader's id instead of forwarding, so
+    /// a proposal cannot loop between nodes.
     pub(crate) async fn answer_peer(&self, request: &ProposeRequest) -> Result<ProposeReply, String> {
         let change = payload::decode_up_to(CLUSTER_FORMAT_VERSION, &request.command).map_err(|e| e.to_string())?;
         let answer = match self.propose_here(change).await {
@@ -186,8 +184,9 @@ impl ClusterClient {
     }
 }
 
-/// Whether these members, of whom some have reported what they read, read this version. A member that is away and does not is
-/// none of them: it refuses to go on when it meets the change, and says that it must be upgraded.
+/// Returns whether all `members` can read this format version, or `None` while that depends on a missing report.
+/// Offline members are not included: one that cannot read the change stops when it reaches it and reports that it must
+/// be upgraded.
 fn is_read_by(
     members: impl Iterator<Item = (NodeId, Incarnation)>,
     version: u8,

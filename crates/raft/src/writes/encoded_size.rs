@@ -1,13 +1,13 @@
-//! How many bytes operations take in the log, near enough to bound batches and entries by.
+//! Estimates the encoded size of operations, accurately enough to limit the size of batches and log entries.
 
 use rollcall_presence::{ClaimDetails, Operation};
 use rollcall_retained::RetainedOperation;
 use rollcall_types::{Message, Will};
 
-/// What an operation takes beside its texts and payloads: numbers, lengths, tags.
+/// The size of an operation's numbers, lengths and tags, excluding its strings and payloads.
 const FIXED_BYTES: usize = 64;
 
-/// An upper bound, within a few bytes a field, of the operation's encoded size.
+/// Returns an upper bound on the operation's encoded size, accurate to a few bytes per field.
 pub(crate) fn operation_bytes(operation: &Operation) -> usize {
     match operation {
         Operation::Claim(details) | Operation::GuardedClaim(details) | Operation::SessionClaim(details) => {
@@ -20,13 +20,12 @@ pub(crate) fn operation_bytes(operation: &Operation) -> usize {
     }
 }
 
-/// As [`operation_bytes`], of a claim.
 pub(crate) fn claim_bytes(details: &ClaimDetails) -> usize {
     let texts = details.client_id.as_str().len() + details.username.len() + details.peer.len();
     FIXED_BYTES + texts + details.will.as_ref().map_or(0, will_bytes)
 }
 
-/// As [`operation_bytes`], of a change of a retained message.
+/// Returns an upper bound on the encoded size of a change to a retained message.
 pub(crate) fn retained_bytes(operation: &RetainedOperation) -> usize {
     match operation {
         RetainedOperation::Keep(message) => message_bytes(message),
@@ -38,7 +37,7 @@ fn will_bytes(will: &Will) -> usize {
     message_bytes(&will.message)
 }
 
-/// As [`operation_bytes`], of a message.
+/// Returns an upper bound on the encoded size of a message.
 pub(crate) fn message_bytes(message: &Message) -> usize {
     let Message { topic, payload, properties, .. } = message;
     let texts = [&properties.content_type, &properties.response_topic];
@@ -48,7 +47,7 @@ pub(crate) fn message_bytes(message: &Message) -> usize {
     FIXED_BYTES + topic.len() + payload.len() + texts + data + user
 }
 
-/// A claim that says as little as can be.
+/// Returns the smallest possible claim.
 #[cfg(test)]
 #[allow(clippy::expect_used)]
 pub(crate) fn bare_claim() -> ClaimDetails {

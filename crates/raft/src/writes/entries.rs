@@ -1,7 +1,8 @@
-//! A partition's leader: merges the batches of all nodes that wait, and its own housekeeping, into log entries.
+//! Merges the batches proposed by all nodes, and the leader's own maintenance steps, into log entries on a partition's
+//! leader.
 //!
-//! One entry, one sync and one round serve a burst of connects. A few entries may be under way at once; the numbers
-//! of the operations keep each incarnation's order whatever happens to an entry.
+//! A burst of connects thus needs only one entry, one disk sync and one replication round. Several entries may be in
+//! flight at once. Operation numbers preserve each incarnation's order even if an entry is lost.
 
 use crate::{
     config::{BATCHES_PER_ENTRY_MAX, BATCHES_WAITING_MAX, ENTRIES_UNDER_WAY_MAX, ENTRY_BYTES_MAX},
@@ -26,7 +27,7 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
-/// The way in, and the task that somebody must run.
+/// Returns a partition's proposer and the task that writes its log entries, which the caller must run.
 pub(crate) fn proposer(
     groups: Arc<Groups>,
     group: Arc<GroupHandle>,
@@ -69,7 +70,8 @@ impl Run {
         }
     }
 
-    /// Makes one entry of what waits, as much as an entry may hold, or turns the waiters away when this node does not lead.
+    /// Builds one log entry from as many queued proposals as fit, and returns a future that commits it. If this node is
+    /// not the leader, rejects all queued proposals instead.
     fn entry(&self, waiting: &mut Vec<Waiting>) -> Option<BoxFuture<'static, ()>> {
         if !self.group.is_leader() {
             let answer = match self.group.leader() {
@@ -88,7 +90,7 @@ impl Run {
             }
             return None;
         }
-        // Before anything that happens from now on, so that its time is reported correctly.
+        // A new wall-clock offset must precede all later operations, so that their times are reported correctly.
         let real_time = self.replica.real_time_to_note().map(|ahead_ms| Housekeeping::RealTime { ahead_ms });
         let housekeeping = real_time.into_iter().filter(|step| self.groups.writes(step.format_version())).collect();
         let mut command = PartitionCommand { at: self.replica.now(), batches: Vec::new(), housekeeping };
@@ -155,7 +157,8 @@ impl Run {
         }))
     }
 
-    /// [`Mutant::AcknowledgedBeforeCommit`]: the outcomes that a copy of the state gives.
+    /// Injects the bug [`Mutant::AcknowledgedBeforeCommit`] for tests: responds before the commit, with outcomes
+    /// computed on a clone of the state.
     fn answer_early(&self, command: &PartitionCommand, replies: Vec<tokio::sync::oneshot::Sender<ProposeAnswer>>) {
         let mut state = self.replica.read().state.presence.clone();
         let outcomes = state.apply(LogIndex(state.applied_index().0 + 1), command.clone());
@@ -165,7 +168,7 @@ impl Run {
     }
 }
 
-/// How many of those that wait go into one entry: at least one.
+/// Returns how many of the queued proposals fit in one log entry. The first one always fits.
 fn fitting(waiting: &[Waiting]) -> usize {
     let mut bytes = 0;
     let fits = waiting.iter().take_while(|w| {

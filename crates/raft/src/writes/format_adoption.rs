@@ -1,7 +1,8 @@
-//! Commits a new stored format once every member has agreed to write it: first the inbox groups, then the newest format.
+//! Commits a new storage format once every member has agreed to write it: first the format that adds inbox groups, then
+//! the newest format.
 //!
-//! Members are asked directly. Heartbeats would not do: a node that is drained, awaits a backup or has just founded its cluster
-//! sends none, and holds replicas all the same.
+//! Members are queried directly. Heartbeats are not sufficient, because a node that is drained, waiting for a restore,
+//! or has just bootstrapped its cluster sends none but still holds replicas.
 
 use crate::{
     config::{PROPOSE_TRY, RETRY_PAUSE},
@@ -16,28 +17,28 @@ use rollcall_types::{Incarnation, NodeId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// Longest wait for a member that has never served. It has no way back to lose, and must not keep a new cluster from serving.
+/// The maximum wait for a member that has never served clients. Such a member has nothing to roll back to, and must not
+/// prevent a new cluster from serving.
 const NEWCOMER_AWAITED: Duration = Duration::from_secs(2);
-/// Longest time for one try.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause between two tries of the cluster group's leader.
+/// The delay between two attempts by the cluster group's leader.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The formats that need the agreement of all members, in order.
+/// The format versions that need the agreement of all members, in the order of adoption.
 const VERSIONS: [u8; 2] = [INBOX_FORMAT_VERSION, CLUSTER_FORMAT_VERSION];
 
-/// Why a format is not adopted.
+/// The reason why a format could not be adopted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 enum NotAdopted {
     #[error("node {0} runs an earlier release, or has cluster.keep_way_back set")]
     Unwilling(NodeId),
-    #[error("node {0} does not answer; start it, or let it leave")]
+    #[error("node {0} does not respond; start it, or remove it from the cluster")]
     Absent(NodeId),
     #[error("the cluster group has not committed the change")]
     Uncommitted,
 }
 
-/// Retries while this node leads the cluster group. Ends when the newest format is adopted.
+/// Tries to adopt each format while this node leads the cluster group. Returns once the newest format is adopted.
 pub(crate) async fn run(groups: Arc<Groups>, cluster: Arc<ClusterClient>) {
     for version in VERSIONS {
         tokio::select! {
@@ -48,7 +49,7 @@ pub(crate) async fn run(groups: Arc<Groups>, cluster: Arc<ClusterClient>) {
     }
 }
 
-/// One attempt for each format, whichever node leads.
+/// Makes one attempt to adopt each format, whether or not this node is the leader.
 pub(crate) async fn attempt_all(groups: &Groups, cluster: &ClusterClient) {
     for version in VERSIONS {
         if let Err(why) = attempt(groups, cluster, version).await {
@@ -87,7 +88,8 @@ async fn until_adopted(groups: &Groups, version: u8) {
     }
 }
 
-/// Succeeds when this node has applied the change, whichever node proposed it.
+/// Makes one attempt to adopt a format. Succeeds once this node has applied the change, regardless of which node
+/// proposed it.
 async fn attempt(groups: &Groups, cluster: &ClusterClient, version: u8) -> Result<(), NotAdopted> {
     tokio::select! {
         biased;
@@ -97,7 +99,7 @@ async fn attempt(groups: &Groups, cluster: &ClusterClient, version: u8) -> Resul
     }
 }
 
-/// Asks the members and proposes, until one of the two fails.
+/// Queries the members and proposes the format in a loop. Returns only when either step fails.
 async fn propose(groups: &Groups, cluster: &ClusterClient, version: u8) -> NotAdopted {
     if groups.format_version_max() < version {
         return NotAdopted::Unwilling(groups.me());
@@ -122,7 +124,7 @@ async fn propose(groups: &Groups, cluster: &ClusterClient, version: u8) -> NotAd
             };
             match cluster.change(&change, PROPOSE_TRY).await {
                 Ok(ClusterOutcome::Refused(_)) => return NotAdopted::Uncommitted,
-                // Time for the entry to arrive here, which ends the attempt.
+                // Wait for the entry to be applied on this node, which ends the attempt.
                 Ok(_) | Err(_) => tokio::time::sleep(ATTEMPT_INTERVAL).await,
             }
         }
@@ -130,7 +132,8 @@ async fn propose(groups: &Groups, cluster: &ClusterClient, version: u8) -> NotAd
     }
 }
 
-/// Judges a member by the format that it writes, `None` without an answer. `false`: it may be starting.
+/// Checks whether a member agrees to `version`. `writes` is the newest format that it can write, or `None` if it did
+/// not respond. Returns `Ok(false)` for a member that may still be starting.
 fn agrees(node: NodeId, member: &Member, version: u8, writes: Option<u32>) -> Result<bool, NotAdopted> {
     match writes {
         Some(writes) if writes < version.into() => Err(NotAdopted::Unwilling(node)),

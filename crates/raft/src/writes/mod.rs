@@ -1,4 +1,4 @@
-//! From a claim or a change on any node to an entry in the leader's log.
+//! The write path: turns a claim or a cluster change on any node into an entry in the leader's log.
 
 pub(crate) mod cluster_client;
 pub(crate) mod encoded_size;

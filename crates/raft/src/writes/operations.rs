@@ -1,5 +1,6 @@
-//! The operations of one incarnation on one partition, from the asking node's side: numbered, sent in batches, and
-//! repeated under the same numbers until their outcome is known. Giving up a claim queues its release behind it.
+//! Sends one incarnation's presence operations to a partition's leader. Operations are numbered, sent in batches, and
+//! retried with the same numbers until their outcome is known. If a caller stops waiting for a claim that then
+//! succeeds, the queue releases that claim.
 
 use crate::{
     config::{
@@ -27,12 +28,13 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span};
 
-/// The format version since which a claim may guard a session that was left, and a session's expiry may change.
+/// The first format version in which a claim can guard the session of a disconnected client, and a session's expiry can
+/// change.
 pub(crate) const GUARDED_CLAIMS: u8 = 3;
 
 type ClaimOperation = fn(Box<ClaimDetails>) -> Operation;
 
-/// Operations that wait, over all partitions of this incarnation.
+/// Counts this incarnation's pending operations over all partitions.
 #[derive(Default)]
 pub(crate) struct Outstanding {
     count: AtomicUsize,
@@ -44,7 +46,7 @@ impl Outstanding {
         self.count.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// One that was added could not be queued.
+    /// Reverts [`Self::add`] for an operation that could not be queued.
     pub(crate) fn give_up(&self) {
         self.done(1);
     }
@@ -55,7 +57,7 @@ impl Outstanding {
         }
     }
 
-    /// Returns once nothing waits.
+    /// Waits until no operations are pending.
     pub(crate) async fn none(&self) {
         loop {
             let notified = self.none.notified();
@@ -67,9 +69,9 @@ impl Outstanding {
     }
 }
 
-/// One operation with whoever waits for it.
+/// A queued operation and the channel to its caller.
 pub(crate) enum Queued {
-    /// With the span of its CONNECT, where that is traced.
+    /// Includes the tracing span of the CONNECT, if it is traced.
     Claim(Box<ClaimDetails>, oneshot::Sender<Result<ClaimGranted, ClaimError>>, Span),
     Release {
         client_id: ClientId,
@@ -92,7 +94,7 @@ pub(crate) enum Queued {
     },
 }
 
-/// The queue of one partition.
+/// The queue of presence operations for one partition.
 pub(crate) struct OperationQueue {
     pub(crate) partition: PartitionId,
     pub(crate) owner: Owner,
@@ -102,7 +104,7 @@ pub(crate) struct OperationQueue {
 }
 
 impl OperationQueue {
-    /// The way in, and the task that somebody must run.
+    /// Returns the queue's sender and a task that the caller must run.
     pub(crate) fn open(self) -> (mpsc::Sender<Queued>, impl Future<Output = ()> + Send + 'static) {
         let (sender, queue) = mpsc::channel(OPERATIONS_WAITING_MAX);
         (sender, self.run(queue))
@@ -147,7 +149,7 @@ impl OperationQueue {
                     behind.push(release);
                 }
             }
-            // Releases of claims whose connections gave up go first in the next batch.
+            // Releases of abandoned claims go first in the next batch.
             for release in behind.into_iter().rev() {
                 waiting.push_front(release);
             }
@@ -163,7 +165,7 @@ impl OperationQueue {
         self.outstanding.done(left);
     }
 
-    /// The newest kind of claim that the cluster is ready for.
+    /// Returns the newest kind of claim that the cluster supports.
     fn claim_operation(&self) -> ClaimOperation {
         if self.groups.inboxes_founded() {
             Operation::SessionClaim
@@ -174,7 +176,7 @@ impl OperationQueue {
         }
     }
 
-    /// The span of the batch, where a CONNECT in it is traced.
+    /// Returns a tracing span for the batch, if a CONNECT in it is traced.
     fn span(&self, waiting: &VecDeque<Queued>, count: usize) -> Span {
         let of_claims = waiting.iter().take(count).filter_map(|queued| match queued {
             Queued::Claim(_, _, span) => Some(span),
@@ -186,13 +188,13 @@ impl OperationQueue {
         })
     }
 
-    /// Repeats the batch until its outcomes are known. Ends by itself only with the incarnation.
+    /// Proposes the batch and retries until its outcomes are known. The caller cancels it when the incarnation ends.
     async fn settle(&self, batch: &Batch) -> Vec<Outcome> {
         let group = GroupId::partition(self.partition);
         let encoded = match payload::encode_as(batch.format_version(), batch) {
             Ok(bytes) => Bytes::from(bytes),
             Err(error) => {
-                tracing::error!(%error, "a batch cannot be encoded");
+                tracing::error!(%error, "cannot encode a batch of operations");
                 return vec![Outcome::NotCurrent; batch.operations.len()];
             }
         };
@@ -209,7 +211,8 @@ impl OperationQueue {
                     return outcomes;
                 }
                 ProposeAnswer::Outcomes(outcomes) => {
-                    // The state refused the rest of the batch (a gap, or a fence): nothing of it will ever apply.
+                    // The state machine rejected the rest of the batch because of a numbering gap or a fence. Those
+                    // operations will never be applied.
                     let mut all = outcomes;
                     all.resize(batch.operations.len(), Outcome::Refused(Refusal::Fenced));
                     return all;
@@ -244,7 +247,6 @@ impl OperationQueue {
     }
 }
 
-/// Reads a peer's answer to a proposal.
 fn propose_answer(reply: &[u8]) -> ProposeAnswer {
     match ProposeReply::decode(reply).ok().and_then(|r| r.answer) {
         Some(propose_reply::Answer::Outcomes(bytes)) => {
@@ -256,7 +258,7 @@ fn propose_answer(reply: &[u8]) -> ProposeAnswer {
     }
 }
 
-/// Puts an answer to a proposal on the wire.
+/// Encodes the result of a proposal as the reply to a peer.
 pub(crate) fn propose_reply(answer: ProposeAnswer) -> ProposeReply {
     let unavailable = || propose_reply::Answer::Unavailable(String::new());
     let answer = match answer {
@@ -270,7 +272,7 @@ pub(crate) fn propose_reply(answer: ProposeAnswer) -> ProposeReply {
     ProposeReply { answer: Some(answer) }
 }
 
-/// As many of those that wait, from the first on, as a batch may hold.
+/// Returns the operations from the front of the queue that fit in one batch.
 fn batch_of(waiting: &VecDeque<Queued>, claim: ClaimOperation) -> Vec<Operation> {
     let mut bytes = 0;
     let mut operations = Vec::new();
@@ -303,7 +305,8 @@ fn operation(queued: &Queued, claim: ClaimOperation) -> Operation {
     }
 }
 
-/// Notifies the waiter. Returns the release of a claim that nobody waits for any more.
+/// Sends the outcome to the caller. If a claim was granted but its caller has stopped waiting, returns a release for
+/// that claim.
 fn answer(queued: Queued, outcome: Outcome) -> Option<Queued> {
     match queued {
         Queued::Claim(details, reply, _) => {

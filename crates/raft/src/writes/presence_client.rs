@@ -1,5 +1,5 @@
-//! The presence store as this node offers it: claims and releases of its serving incarnation, and linearizable
-//! questions at any time.
+//! This node's presence store. It submits the claims and releases of the serving incarnation, and serves linearizable
+//! queries even when no incarnation is serving.
 
 use crate::{
     config::{NOTIFY_WITHIN, NOTIFYING_MAX, OPERATION_BYTES_MAX},
@@ -29,7 +29,7 @@ use std::{
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Implements [`PresenceStore`] over the groups.
+/// Implements [`PresenceStore`] on top of the Raft groups.
 pub struct PresenceClient {
     groups: Arc<Groups>,
     reader: Arc<Reader>,
@@ -37,7 +37,7 @@ pub struct PresenceClient {
     notifying: TaskTracker,
 }
 
-/// The queues of the incarnation that serves now.
+/// The queues of the incarnation that currently serves clients.
 struct Serving {
     queues: Vec<mpsc::Sender<Queued>>,
     outstanding: Arc<Outstanding>,
@@ -50,7 +50,7 @@ impl PresenceClient {
         PresenceClient { groups, reader, serving: ArcSwapOption::empty(), notifying: TaskTracker::new() }
     }
 
-    /// Begins to serve as this incarnation: numbers start at 1 on every partition.
+    /// Starts the queues for a new incarnation. Operation numbers start at 1 on every partition.
     pub fn begin(&self, owner: Owner) {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
@@ -74,7 +74,7 @@ impl PresenceClient {
         self.serving.store(Some(Arc::new(Serving { queues, outstanding, stop, tasks })));
     }
 
-    /// Ends the incarnation: everything that waits is refused. Its claims end by the fence.
+    /// Stops the incarnation's queues; all queued operations fail. The fence ends the incarnation's claims.
     pub async fn end(&self) {
         if let Some(serving) = self.serving.swap(None) {
             serving.stop.cancel();
@@ -88,7 +88,8 @@ impl PresenceClient {
         self.end().await;
     }
 
-    /// A displaced owner on another node hangs up sooner than its feed would make it.
+    /// Notifies the previous owner of a takeover if it is on another node, so that it disconnects its client without
+    /// waiting for the feed.
     fn notify_displaced(&self, client_id: ClientId, granted: &ClaimGranted) {
         let Some(Displaced { owner, epoch }) = granted.displaced else { return };
         if owner.node == self.groups.me() || self.notifying.len() >= NOTIFYING_MAX {
@@ -98,12 +99,12 @@ impl PresenceClient {
         self.notifying.spawn(async move {
             let notified = notify(&groups, owner.node, &client_id, epoch, EndingKind::Takeover, NOTIFY_WITHIN).await;
             if let Err(error) = notified {
-                tracing::debug!(node = %owner.node, %error, "a displaced owner learns it from the feed only");
+                tracing::debug!(node = %owner.node, %error, "cannot notify the previous owner of a takeover; it will find the takeover in the feed");
             }
         });
     }
 
-    /// Queues what is to stand on record.
+    /// Queues an operation, and returns a future that resolves with its result or fails at the claim deadline.
     fn record(
         &self,
         client_id: &ClientId,
@@ -149,7 +150,7 @@ impl PresenceStore for PresenceClient {
         match tokio::time::timeout(self.groups.config().claim_deadline, answer).await {
             Ok(Ok(result)) => result.inspect(|granted| self.notify_displaced(client_id, granted)),
             Ok(Err(_)) => Err(ClaimError::NotServing),
-            // The answer finds nobody waiting: the queue then releases the claim by itself.
+            // If the claim is granted later, the queue finds the reply channel closed and releases the claim.
             Err(_) => Err(ClaimError::Unavailable),
         }
     }
@@ -157,10 +158,10 @@ impl PresenceStore for PresenceClient {
     fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> Recorded {
         let queued = |reply| Queued::Release { client_id: client_id.clone(), epoch, reason, reply };
         self.record(&client_id, queued).unwrap_or_else(|error| {
-            // Where the incarnation is over, the fence ends the claim. Otherwise it is left for now: reconciliation releases
-            // one that has no socket.
+            // If the incarnation has ended, the fence ends the claim. Otherwise the claim remains until reconciliation
+            // finds that it has no socket and releases it.
             if error != ClaimError::NotServing {
-                tracing::warn!(%error, "a release could not be queued");
+                tracing::warn!(%error, "cannot queue the release of a claim");
             }
             Box::pin(std::future::ready(Err(error)))
         })

@@ -1,4 +1,4 @@
-//! The way into a log at its leader. `entries.rs` merges what is proposed to a partition.
+//! Accepts proposals for a Raft log on its leader. `entries.rs` merges the proposals for a partition into log entries.
 
 use crate::groups::group::GroupHandle;
 use openraft::{
@@ -14,46 +14,46 @@ use rollcall_types::NodeId;
 use tokio::sync::{mpsc, oneshot};
 use tracing::Span;
 
-/// What became of a batch.
+/// The result of proposing a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ProposeAnswer {
-    /// Applied; an outcome for each operation that was looked at.
+    /// The batch was applied. Contains one outcome for each operation that the state machine processed.
     Outcomes(Vec<Outcome>),
-    /// Not applied: propose there.
+    /// The batch was not applied. The caller should propose it to the given leader.
     Elsewhere(NodeId),
-    /// Not applied, as far as is known here: try again, under the same numbers.
+    /// The batch is not known to be applied. The caller should retry with the same operation numbers.
     Unavailable,
 }
 
-/// The way to a partition's proposer on this node.
+/// Submits proposals to the task that writes a partition's log entries on this node.
 #[derive(Clone)]
 pub(crate) struct Proposer {
     pub(crate) batches: mpsc::Sender<Waiting>,
 }
 
-/// A proposal, and who waits for its outcome.
+/// A proposal and the channel to its proposer.
 pub(crate) enum Waiting {
-    /// With the span that it belongs to, where that is traced.
+    /// Includes the caller's tracing span, if the request is traced.
     Batch(Batch, oneshot::Sender<ProposeAnswer>, Span),
     Housekeeping(Vec<Housekeeping>, oneshot::Sender<ProposeAnswer>),
     Retained(RetainedBatch, oneshot::Sender<RetainedAnswer>),
 }
 
-/// What became of a batch of retained messages; an `Err` never holds outcomes.
+/// The result of proposing a batch of retained messages. An `Err` never holds [`ProposeAnswer::Outcomes`].
 pub(crate) type RetainedAnswer = Result<Vec<RetainedOutcome>, ProposeAnswer>;
 
 impl Proposer {
-    /// Proposes a batch and waits for what became of it.
+    /// Proposes a batch and waits for the result.
     pub(crate) async fn propose(&self, batch: Batch) -> ProposeAnswer {
         self.enter(|reply| Waiting::Batch(batch, reply, trace::present())).await
     }
 
-    /// Proposes housekeeping steps and waits until they are applied.
+    /// Proposes maintenance steps and waits until they are applied.
     pub(crate) async fn housekeep(&self, steps: Vec<Housekeeping>) -> ProposeAnswer {
         self.enter(|reply| Waiting::Housekeeping(steps, reply)).await
     }
 
-    /// Proposes a batch of retained messages and waits for what became of it.
+    /// Proposes a batch of retained messages and waits for the result.
     pub(crate) async fn retain(&self, batch: RetainedBatch) -> RetainedAnswer {
         let (reply, answer) = oneshot::channel();
         self.batches.try_send(Waiting::Retained(batch, reply)).map_err(|_| ProposeAnswer::Unavailable)?;
@@ -69,7 +69,7 @@ impl Proposer {
     }
 }
 
-/// Writes one entry and returns its encoded outcome.
+/// Commits one log entry and returns its encoded outcome.
 pub(crate) async fn write(group: &GroupHandle, bytes: Vec<u8>) -> Result<Vec<u8>, ProposeAnswer> {
     match group.raft.client_write(bytes.into()).await {
         Ok(written) => Ok(written.data),
@@ -77,7 +77,7 @@ pub(crate) async fn write(group: &GroupHandle, bytes: Vec<u8>) -> Result<Vec<u8>
     }
 }
 
-/// Writes one entry only if this node still leads in that term.
+/// Commits one log entry only if this node is still the leader in `term`.
 pub(crate) async fn write_in_term(group: &GroupHandle, bytes: Vec<u8>, term: u64) -> Result<Vec<u8>, ProposeAnswer> {
     let leader = LeaderId { term, voted_for: group.me.0 }.to_committed();
     let (responder, written) = ProgressResponder::complete_only();
@@ -97,6 +97,6 @@ fn turned_away(group: &GroupHandle, error: &RaftError<TypeConfig, ClientWriteErr
     {
         return ProposeAnswer::Elsewhere(NodeId(leader));
     }
-    tracing::debug!(group = %group.id, %error, "an entry was not committed");
+    tracing::debug!(group = %group.id, %error, "a log entry was not committed");
     ProposeAnswer::Unavailable
 }

@@ -1,4 +1,4 @@
-//! Questions to the nodes' HTTP ports, and waiting until all of them answer.
+//! Sends status queries to the demo's nodes and waits until all nodes respond.
 
 use super::{PASSWORD, USERNAME, node_process::NodeProcess, verdict::Seen};
 use rollcall_client::http::{HttpConnection, basic, encode_segment};
@@ -9,14 +9,13 @@ use std::{
 };
 use tokio::time::{MissedTickBehavior, interval};
 
-/// How long one question may take.
 const QUESTION_MAX: Duration = Duration::from_secs(3);
-/// Pause between two rounds of questions.
+/// The interval between two rounds of status queries.
 pub(super) const ROUND_EVERY: Duration = Duration::from_millis(50);
-/// An id nobody uses: asking for it shows whether a node can answer at all.
+/// An unused client id. Querying it shows whether a node can serve status queries.
 const NOBODY: &str = "nobody";
 
-/// Asks one node about one client.
+/// Queries the status of one client on the node with this HTTP port.
 pub(super) async fn ask(port: u16, id: &str) -> Seen {
     let deadline = Instant::now() + QUESTION_MAX;
     let request = format!(
@@ -42,7 +41,7 @@ pub(super) async fn ask(port: u16, id: &str) -> Seen {
     }
 }
 
-/// Waits until every node answers a question with 200.
+/// Waits until every node responds to a status query with 200.
 pub(super) async fn wait_until_all_answer(nodes: &mut [NodeProcess], longest: Duration) -> Result<(), Failure> {
     let deadline = Instant::now() + longest;
     let mut rounds = interval(ROUND_EVERY);
@@ -53,13 +52,13 @@ pub(super) async fn wait_until_all_answer(nodes: &mut [NodeProcess], longest: Du
         for node in nodes.iter_mut() {
             node.check()?;
             if let Seen::Unknown(why) = ask(node.ports().http, NOBODY).await {
-                silent = Some(format!("node {} does not answer: {why}", node.name()));
+                silent = Some(format!("node {} is not serving status queries: {why}", node.name()));
             }
         }
         match silent {
             None => return Ok(()),
             Some(why) if Instant::now() >= deadline => {
-                return Err(Failure::new(format!("after {} s {why}", longest.as_secs())));
+                return Err(Failure::new(format!("timed out after {} s: {why}", longest.as_secs())));
             }
             Some(_) => {}
         }

@@ -1,4 +1,5 @@
-//! The devices: real MQTT connections, each held by a task of its own until it leaves or its node is gone.
+//! The demo's devices. Each is a real MQTT connection, kept open by its own task until it disconnects or its node
+//! exits.
 
 use super::{PASSWORD, USERNAME, node_process::NodeProcess};
 use rollcall_client::mqtt::{Connect, MqttConnection, Version};
@@ -10,14 +11,12 @@ use std::{
 };
 use tokio::{sync::oneshot, task::JoinSet, time::Instant};
 
-/// Keep-alive of the devices, in seconds.
 const KEEP_ALIVE_S: u16 = 30;
-/// How long a device tries to connect; a node that has just formed a cluster may refuse it at first.
+/// How long a device retries connecting. A newly bootstrapped cluster may reject the first attempts.
 const CONNECT_MAX: Duration = Duration::from_secs(20);
-/// Pause between two tries.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
-/// All devices that are connected. Dropping it ends them without a DISCONNECT.
+/// The connected devices. Dropping this closes their connections without a DISCONNECT.
 #[derive(Default)]
 pub(super) struct Devices {
     tasks: JoinSet<()>,
@@ -25,7 +24,8 @@ pub(super) struct Devices {
 }
 
 impl Devices {
-    /// Connects a device to a node and returns once its CONNACK is there. A device of the same name is displaced.
+    /// Connects a device to a node and waits for the CONNACK. It takes over any existing connection with the same
+    /// client id.
     pub(super) async fn connect(&mut self, id: &str, node: &NodeProcess) -> Result<(), Failure> {
         let target = SocketAddr::from((Ipv4Addr::LOCALHOST, node.ports().mqtt));
         let connect = Connect::new(Version::V311, id).keep_alive(KEEP_ALIVE_S).account(Some(USERNAME), Some(PASSWORD));
@@ -42,12 +42,12 @@ impl Devices {
             }
         };
         let (leave, left) = oneshot::channel();
-        // Replacing the sender of a displaced connection makes that one leave; its node hangs up on it anyway.
+        // On a takeover, this drops the old connection's sender. The node closes that connection.
         self.leave.insert(id.to_owned(), leave);
         self.tasks.spawn(async move {
             let leave = async {
                 if left.await.is_err() {
-                    // Displaced: only the node may end that connection, so that it is seen to do so.
+                    // After a takeover, keep the connection open, so that it is the node that closes it.
                     std::future::pending::<()>().await;
                 }
             };
@@ -57,15 +57,15 @@ impl Devices {
         Ok(())
     }
 
-    /// Makes a device leave with a DISCONNECT; returns once that is sent.
+    /// Signals the device's task to send DISCONNECT. Does not wait for the packet to be sent.
     pub(super) fn disconnect(&mut self, id: &str) {
         if let Some(leave) = self.leave.remove(id) {
-            // It may have been sent away already.
+            // The node may have closed the connection already.
             let _ = leave.send(());
         }
     }
 
-    /// The node of these devices is gone; their tasks have noticed.
+    /// Removes devices whose node was killed. Their tasks exit when their connections close.
     pub(super) fn forget(&mut self, ids: &[&str]) {
         for id in ids {
             self.leave.remove(*id);

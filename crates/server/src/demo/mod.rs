@@ -1,7 +1,8 @@
-//! `rollcall demo`: the main job in one command. Three real nodes on loopback, real MQTT devices that come and go, and
-//! one node killed; every cell of the tables it prints was asked of that node's own HTTP port.
+//! `rollcall demo`: runs three nodes on loopback, connects and disconnects MQTT devices, and kills one node. Each cell
+//! of the printed tables is a response from that node's own HTTP port.
 //!
-//! The story and its judgements are in `story.rs`, the processes in `node_process.rs`, the questions in `asking.rs`.
+//! The steps and their checks are in `story.rs`, the child processes in `node_process.rs`, and the status queries in
+//! `asking.rs`.
 
 mod asking;
 mod devices;
@@ -18,22 +19,19 @@ use std::{path::Path, time::Duration};
 use story::Story;
 use tempfile::TempDir;
 
-/// The account of the demo.
 const USERNAME: &str = "user0";
-/// Its password.
 const PASSWORD: &str = "secret0";
-/// Nodes of the demo.
 const NODES: usize = 3;
-/// The lease of the demo's nodes: the default of the product.
+/// The lease duration of the demo's nodes, which equals Rollcall's default.
 const LEASE_MS: u64 = 5_000;
-/// How often the cluster is started anew when a port that was free is taken before its node gets there.
+/// The maximum number of cluster starts. A start is retried if another process binds a chosen port first.
 const START_ATTEMPTS: usize = 3;
-/// How long three empty nodes may take until each answers.
+/// How long the new cluster may take until every node serves status queries.
 const FORMING_MAX: Duration = Duration::from_secs(60);
-/// How long a node may take to drain at the end.
+/// How long the nodes may take to drain when the demo exits.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 
-/// Runs the demo until it has ended, failed or been interrupted. The nodes end with it, whatever happens.
+/// Runs the demo until it finishes, fails or is interrupted. The node processes always exit with it.
 pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
     open_files::raise_limit();
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -46,13 +44,13 @@ pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
         let folder = tempfile::Builder::new()
             .prefix("rollcall-demo-")
             .tempdir()
-            .map_err(|error| Failure::io("cannot make a temporary folder", &error))?;
+            .map_err(|error| Failure::io("cannot create a temporary directory", &error))?;
         let outcome = tokio::select! {
             outcome = run_story(&folder, arguments.once) => outcome,
             request = stops.next() => {
-                output::line(format_args!("\n{request}: the demo ends"))?;
+                output::line(format_args!("\n{request}: stopping the demo"))?;
                 match arguments.once {
-                    true => Err(Failure::new("interrupted before all was shown")),
+                    true => Err(Failure::new("interrupted before the demo finished")),
                     false => Ok(()),
                 }
             }
@@ -73,7 +71,7 @@ async fn run_story(folder: &TempDir, once: bool) -> Result<(), Failure> {
     let mut story = Story::new(nodes);
     story.play().await?;
     if once {
-        output::line("All of it held.")?;
+        output::line("All checks passed.")?;
     } else {
         output::line("The cluster stays up until Ctrl-C.")?;
         story.stay().await?;
@@ -82,7 +80,7 @@ async fn run_story(folder: &TempDir, once: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Starts the nodes on free ports and waits until each answers.
+/// Starts the nodes on free ports and waits until each serves status queries.
 async fn start_cluster(folder: &Path) -> Result<Vec<NodeProcess>, Failure> {
     let mut attempt = 1;
     loop {
@@ -105,7 +103,10 @@ async fn start_cluster(folder: &Path) -> Result<Vec<NodeProcess>, Failure> {
         match asking::wait_until_all_answer(&mut nodes, FORMING_MAX).await {
             Ok(()) => return Ok(nodes),
             Err(failure) if attempt < START_ATTEMPTS && nodes.iter().any(NodeProcess::lost_its_port) => {
-                output::line(format_args!("A port was taken meanwhile ({}); again.", failure.sentences().join(" ")))?;
+                output::line(format_args!(
+                    "Another process took a port ({}); retrying.",
+                    failure.sentences().join(" ")
+                ))?;
                 attempt += 1;
             }
             Err(failure) => return Err(failure),
@@ -113,7 +114,7 @@ async fn start_cluster(folder: &Path) -> Result<Vec<NodeProcess>, Failure> {
     }
 }
 
-/// The ends of the nodes' logs, for whoever has to find out what went wrong.
+/// Prints the last lines of each node's log to help diagnose a failure.
 fn show_logs(folder: &Path) {
     const LINES: usize = 15;
     let Ok(attempts) = std::fs::read_dir(folder) else { return };

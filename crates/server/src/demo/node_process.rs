@@ -1,4 +1,4 @@
-//! One node of the demo: this very program, started again as `rollcall server`.
+//! Runs one demo node as a child process: the current executable, started as `rollcall server`.
 
 use super::{LEASE_MS, PASSWORD, USERNAME, ports::NodePorts};
 use rollcall_terminal::failure::Failure;
@@ -11,10 +11,10 @@ use std::{
 };
 use tokio::time::{MissedTickBehavior, interval};
 
-/// How often a process that should end is looked at.
+/// The interval between checks whether a stopping process has exited.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// A child process with its configuration, its data and its log. Dropping it kills the process.
+/// A node's child process with its configuration and log files. Dropping it kills the process.
 pub(super) struct NodeProcess {
     name: String,
     ports: NodePorts,
@@ -24,13 +24,12 @@ pub(super) struct NodeProcess {
     ended: Option<ExitStatus>,
 }
 
-/// Where the log of a node is.
 pub(super) fn log_path(folder: &Path, index: usize) -> PathBuf {
     folder.join(format!("n{}.log", index + 1))
 }
 
 impl NodeProcess {
-    /// Writes the node's configuration; starts nothing yet.
+    /// Writes the node's configuration file without starting the process.
     pub(super) fn new(
         folder: &Path,
         index: usize,
@@ -62,18 +61,18 @@ impl NodeProcess {
         self.child.as_ref().map_or_else(|| "none".to_owned(), |child| child.id().to_string())
     }
 
-    /// Starts the process; its output goes to its log.
+    /// Starts the process and redirects its output to the log file.
     pub(super) fn start(&mut self) -> Result<(), Failure> {
         let failed = |error: &std::io::Error| Failure::io(format_args!("cannot start {}", self.name), error);
         let program = std::env::current_exe().map_err(|error| failed(&error))?;
         let log = File::options().create(true).append(true).open(&self.log).map_err(|error| failed(&error))?;
         let errors = log.try_clone().map_err(|error| failed(&error))?;
         let mut command = Command::new(program);
-        // The other end of its standard input is here and is never written to: it ends when this process does, however
-        // that happens, and the node with it.
+        // The demo holds the write end of the child's standard input and never writes to it. The pipe closes however
+        // the demo exits, which stops the node.
         command.args(["server", "--stop-with-stdin", "--config"]).arg(&self.config);
         command.stdin(Stdio::piped()).stdout(log).stderr(errors);
-        // What is set for nodes of the user's own is not meant for these.
+        // The user's `ROLLCALL_*` variables must not configure the demo's nodes.
         for (variable, _) in std::env::vars_os() {
             if variable.to_str().is_some_and(|name| name.starts_with("ROLLCALL_")) {
                 command.env_remove(variable);
@@ -84,7 +83,7 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Fails once the process has ended although nobody asked it to.
+    /// Returns an error if the process has exited since the last check.
     pub(super) fn check(&mut self) -> Result<(), Failure> {
         let Some(child) = &mut self.child else { return Ok(()) };
         match child.try_wait() {
@@ -92,13 +91,13 @@ impl NodeProcess {
             Ok(Some(status)) => {
                 self.child = None;
                 self.ended = Some(status);
-                Err(Failure::new(format!("node {} has ended by itself ({status})", self.name)))
+                Err(Failure::new(format!("node {} exited unexpectedly ({status})", self.name)))
             }
-            Err(error) => Err(Failure::io(format_args!("cannot look at node {}", self.name), &error)),
+            Err(error) => Err(Failure::io(format_args!("cannot check whether node {} is running", self.name), &error)),
         }
     }
 
-    /// Whether it ended by itself because another process had taken one of its ports.
+    /// Returns true if the process exited because another process had bound one of its ports.
     pub(super) fn lost_its_port(&self) -> bool {
         let said_so = || {
             let log = fs::read(&self.log).unwrap_or_default();
@@ -108,7 +107,7 @@ impl NodeProcess {
         self.ended.is_some() && said_so()
     }
 
-    /// `kill -9`.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(super) fn kill(&mut self) -> Result<(), Failure> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         child
@@ -118,22 +117,22 @@ impl NodeProcess {
             .map_err(|error| Failure::io(format_args!("cannot kill node {}", self.name), &error))
     }
 
-    /// SIGTERM: asks the node to drain.
+    /// Sends SIGTERM, which makes the node drain and exit.
     pub(super) fn ask_to_stop(&self) {
         let pid = self.child.as_ref().and_then(|child| i32::try_from(child.id()).ok()).and_then(Pid::from_raw);
         if let Some(pid) = pid {
-            // It may have ended already.
+            // The process may have exited already.
             let _ = kill_process(pid, Signal::TERM);
         }
     }
 
-    /// Waits until the process has ended; kills it where that takes too long.
+    /// Waits for the process to exit, and kills it at the deadline.
     pub(super) async fn wait(&mut self, deadline: Instant) {
         let mut looks = interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while self.child.is_some() && Instant::now() < deadline {
             looks.tick().await;
-            // Its ending is what is waited for.
+            // The error only reports the exit, which is expected here.
             let _ = self.check();
         }
         let _ = self.kill();

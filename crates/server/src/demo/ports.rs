@@ -1,9 +1,8 @@
-//! Free ports for the demo's nodes: the familiar ones where they are free, any others where not.
+//! Chooses ports for the demo's nodes: the preferred ports if they are free, otherwise ports assigned by the OS.
 
 use rollcall_terminal::failure::Failure;
 use std::net::{Ipv4Addr, TcpListener};
 
-/// The ports of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NodePorts {
     pub(super) mqtt: u16,
@@ -12,19 +11,20 @@ pub(super) struct NodePorts {
     pub(super) mesh: u16,
 }
 
-/// The ports that node 0 would like; the others follow.
+/// The preferred ports of the first node. Each further node adds its index to them.
 const WANTED: NodePorts = NodePorts { mqtt: 1881, http: 8080, admin: 8190, mesh: 7401 };
 
-/// Ports that are free now, all different.
+/// Returns distinct, currently free ports for the given number of nodes.
 pub(super) fn choose(nodes: usize) -> Result<Vec<NodePorts>, Failure> {
-    // All are held until the last is found, so that none is found twice.
+    // Keep every listener bound until all ports are chosen, so that no port is chosen twice.
     let mut held = Vec::new();
     let mut pick = |wanted: u16, offset: usize| -> Result<u16, Failure> {
         let wanted = u16::try_from(offset).ok().and_then(|offset| wanted.checked_add(offset)).unwrap_or(0);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, wanted))
             .or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
             .map_err(|error| Failure::io("no free port on 127.0.0.1", &error))?;
-        let port = listener.local_addr().map_err(|error| Failure::io("a port has no number", &error))?.port();
+        let port =
+            listener.local_addr().map_err(|error| Failure::io("cannot read the bound port number", &error))?.port();
         held.push(listener);
         Ok(port)
     };

@@ -1,4 +1,4 @@
-//! What happens in the demo, in order, and what every node must say after each step.
+//! The demo's steps, and the client statuses that every node must report after each step.
 
 use super::{
     LEASE_MS, PASSWORD, USERNAME,
@@ -15,23 +15,24 @@ use std::{
 };
 use tokio::time::{MissedTickBehavior, interval};
 
-/// An answer after a CONNACK is right at once; only a 503 may stand between.
+/// A client must be reported online as soon as it has its CONNACK. This timeout only allows for 503 responses.
 const AT_ONCE_MAX: Duration = Duration::from_secs(10);
-/// A clean DISCONNECT is an offline answer as soon as its release is committed.
+/// How long a client may still be reported online after a clean DISCONNECT, while its release is committed.
 const RELEASE_MAX: Duration = Duration::from_secs(5);
-/// The lease, one second, and one election where the dead node led.
+/// How long a killed node's clients may still be reported online: the lease, one second, and one election in case the
+/// node was a leader.
 const FENCE_MAX: Duration = Duration::from_millis(LEASE_MS + 1_000 + 3_000);
-/// How long a node that comes back may take until it answers.
+/// How long a restarted node may take until it serves status queries.
 const RETURN_MAX: Duration = Duration::from_secs(60);
-/// How often a stay looks whether all nodes are still there.
+/// The interval between checks that all nodes are still running after the last step.
 const STAY_LOOK_EVERY: Duration = Duration::from_millis(500);
-/// The node that is killed.
+/// The index of the node that the demo kills.
 const VICTIM: usize = 2;
-/// Every client of the table; the last connects late.
+/// The client ids in the printed table. The last one connects in the second step.
 const IDS: [&str; 7] =
     ["VIN0000001", "VIN0000002", "VIN0000003", "VIN0000004", "VIN0000005", "VIN0000006", "VIN0000007"];
 
-/// The nodes, the devices, and where each device is.
+/// The demo's nodes and devices, and the node that each device is connected to.
 pub(super) struct Story {
     nodes: Vec<NodeProcess>,
     devices: Devices,
@@ -43,7 +44,7 @@ impl Story {
         Story { nodes, devices: Devices::default(), truth: BTreeMap::new() }
     }
 
-    /// Runs the story from beginning to end; the first answer that is wrong or too late ends it.
+    /// Runs all steps. Fails at the first status that is wrong or does not change in time.
     pub(super) async fn play(&mut self) -> Result<(), Failure> {
         output::line("\nSix devices connect, two to each node.")?;
         for (place, id) in IDS[..6].iter().enumerate() {
@@ -51,7 +52,10 @@ impl Story {
         }
         self.judge(&self.truth.clone(), AT_ONCE_MAX).await?;
 
-        output::line(format_args!("\n{} leaves, {} moves from n1 to n2, {} comes to n3.", IDS[1], IDS[3], IDS[6]))?;
+        output::line(format_args!(
+            "\n{} disconnects, {} moves from n1 to n2, {} connects to n3.",
+            IDS[1], IDS[3], IDS[6]
+        ))?;
         self.arrive(IDS[3], 1).await?;
         self.arrive(IDS[6], VICTIM).await?;
         let before = self.truth.clone();
@@ -63,7 +67,7 @@ impl Story {
         let victim = self.nodes[VICTIM].name().to_owned();
         let pid = self.nodes[VICTIM].pid_text();
         let lost: Vec<&str> = IDS.into_iter().filter(|id| self.truth.get(*id) == Some(&Some(victim.clone()))).collect();
-        output::line(format_args!("\nkill -9 {pid}: {victim} is gone, and with it {}.", lost.join(", ")))?;
+        output::line(format_args!("\nkill -9 {pid}: {victim} is down, which disconnects {}.", lost.join(", ")))?;
         let killed = Instant::now();
         self.nodes[VICTIM].kill()?;
         self.devices.forget(&lost);
@@ -72,14 +76,14 @@ impl Story {
         }
         self.judge(&before, FENCE_MAX).await?;
         output::line(format_args!(
-            "Right on the surviving nodes {:.1} s after the kill (the lease is {:.0} s).",
+            "The surviving nodes report the correct status {:.1} s after the kill (the lease is {:.0} s).",
             killed.elapsed().as_secs_f64(),
             Duration::from_millis(LEASE_MS).as_secs_f64()
         ))?;
 
         self.nodes[VICTIM].start()?;
         let pid = self.nodes[VICTIM].pid_text();
-        output::line(format_args!("\n{victim} starts again (process {pid}) and its devices come back."))?;
+        output::line(format_args!("\n{victim} restarts (process {pid}) and its devices reconnect."))?;
         asking::wait_until_all_answer(&mut self.nodes, RETURN_MAX).await?;
         for id in &lost {
             self.arrive(id, VICTIM).await?;
@@ -99,7 +103,7 @@ impl Story {
         output::line(format_args!("\nConsole: http://127.0.0.1:{admin}/ (user {USERNAME}, password {PASSWORD})\n"))
     }
 
-    /// Stays until a node ends by itself.
+    /// Keeps the cluster running. Returns only with an error, when a node exits.
     pub(super) async fn stay(&mut self) -> Result<(), Failure> {
         let mut looks = interval(STAY_LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -109,7 +113,7 @@ impl Story {
         }
     }
 
-    /// Drains all nodes at once.
+    /// Drains all nodes concurrently and waits for them to exit.
     pub(super) async fn end(mut self, longest: Duration) {
         let deadline = Instant::now() + longest;
         self.nodes.iter().for_each(NodeProcess::ask_to_stop);
@@ -124,8 +128,7 @@ impl Story {
         Ok(())
     }
 
-    /// Asks every node that is up about every client, again and again, until all of it is right, and prints the last
-    /// round.
+    /// Queries every running node for every client until all responses are correct, then prints the last round.
     async fn judge(&mut self, before: &BTreeMap<String, Truth>, longest: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + longest;
         let mut verdict = Verdict::new(before.clone(), self.truth.clone());
@@ -159,10 +162,13 @@ impl Story {
             if all_right {
                 return self.print(&table);
             }
-            // A round that began in time counts, however long it took.
+            // A round that started before the deadline counts, however long it took.
             if begun >= deadline {
                 self.print(&table)?;
-                return Err(Failure::new(format!("after {:.1} s the answers are not right", longest.as_secs_f64())));
+                return Err(Failure::new(format!(
+                    "the reported statuses are still not correct after {:.1} s",
+                    longest.as_secs_f64()
+                )));
             }
         }
     }

@@ -1,43 +1,44 @@
-//! Whether what the nodes say is right, judged round by round.
+//! Checks the nodes' status responses against the expected state.
 //!
-//! An answer that must change may be the old one or the new one until its time is up, but once any node has said the
-//! new one, no node may say the old one in a later question. An answer that must not change has to be right every time.
-//! Not knowing (503, or a node that is down) is never wrong, only unfinished.
+//! While a client's status is changing, a node may report the old or the new status. Once any node has reported the new
+//! status, no later query may return the old one. A status that is not changing must be correct in every response. A
+//! 503 or an unreachable node is not a violation; the check is just incomplete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a node says about a client.
+/// The status that a node reported for a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
-    /// Online, and the node that holds it.
-    Online { node: String },
-    /// Offline.
+    /// The client is connected to `node`.
+    Online {
+        node: String,
+    },
     Offline,
-    /// No answer, and why.
+    /// The query failed for this reason.
     Unknown(String),
 }
 
-/// What should be said about a client: the node that holds it, or nobody.
+/// The name of the node that a client is connected to, or `None` if the client is offline.
 pub(super) type Truth = Option<String>;
 
-/// The clients and where they are, before and after a change.
+/// Checks responses against the clients' locations before and after a change.
 pub(super) struct Verdict {
     truth: BTreeMap<String, Truth>,
-    /// What may still be said about those that are changing.
+    /// The previous locations, which nodes may still report during the change.
     before: BTreeMap<String, Truth>,
-    /// Those for which some node has said the new truth.
+    /// The clients whose expected location at least one node has reported.
     changed: BTreeSet<String>,
 }
 
 impl Verdict {
-    /// `before` is what held until now, `truth` what must hold. Changes that were acknowledged before the first
-    /// question are in both.
+    /// Creates a checker from the previous and the expected locations. Changes that were acknowledged before the first
+    /// query must be in both maps.
     pub(super) fn new(before: BTreeMap<String, Truth>, truth: BTreeMap<String, Truth>) -> Verdict {
         Verdict { truth, before, changed: BTreeSet::new() }
     }
 
-    /// Takes one answer: true where it is right, false where it is not there yet, an error where it is wrong. Answers
-    /// come in the order of their questions, one question at a time.
+    /// Checks one response. Returns true if it is correct, false if it is unknown or may still change, and an error if
+    /// it is wrong. The caller must send queries one at a time and pass the responses in that order.
     pub(super) fn take(&mut self, asked: &str, id: &str, seen: &Seen) -> Result<bool, String> {
         let said: Truth = match seen {
             Seen::Online { node } => Some(node.clone()),
@@ -53,7 +54,7 @@ impl Verdict {
         if said == before && before != truth && !self.changed.contains(id) {
             return Ok(false);
         }
-        Err(format!("{asked} says that {id} is {}, but it is {}", shown(&said), shown(&truth)))
+        Err(format!("{asked} reports that {id} is {}, but it is {}", shown(&said), shown(&truth)))
     }
 }
 
@@ -84,7 +85,7 @@ mod tests {
         assert_eq!(verdict.take("n2", "a", &Seen::Unknown("503".to_owned())), Ok(false));
         assert_eq!(
             verdict.take("n2", "a", &Seen::Offline),
-            Err("n2 says that a is offline, but it is online on n1".to_owned())
+            Err("n2 reports that a is offline, but it is online on n1".to_owned())
         );
         assert!(verdict.take("n2", "a", &online("n3")).is_err());
     }

@@ -1,4 +1,4 @@
-//! The options of the operator's verbs about clients, nodes, users and policies.
+//! The options of the management subcommands.
 
 use clap::{Args, Subcommand, ValueEnum};
 use rollcall_terminal::account::AccountArguments;
@@ -246,7 +246,7 @@ pub(crate) enum UserRole {
 }
 
 impl UserRole {
-    /// Its name in the management API.
+    /// Returns the role's name in the management API.
     pub(crate) fn name(self) -> &'static str {
         match self {
             UserRole::Client => "client",
@@ -331,11 +331,11 @@ pub(crate) struct PolicyExplainArguments {
     pub(crate) api: ManagementArguments,
 }
 
-/// Names need no encoding in a path.
+/// Validates a node name. Valid names need no encoding in a URL path.
 pub(crate) fn node_name(text: &str) -> Result<String, String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if text.is_empty() || !text.chars().all(fits) || text.starts_with('.') {
-        return Err("a node's name consists of A-Z a-z 0-9 . _ -".to_owned());
+        return Err("a node name must consist of A-Z a-z 0-9 . _ - and must not start with a dot".to_owned());
     }
     Ok(text.to_owned())
 }

@@ -1,4 +1,4 @@
-//! `rollcall backup` and `rollcall restore`. A file is checked as it comes, and again before it is sent anywhere.
+//! `rollcall backup` and `rollcall restore`. A backup is verified during the download, and again before it is uploaded.
 
 use super::{
     Api,
@@ -19,22 +19,22 @@ use std::{
 };
 use ureq::SendBody;
 
-/// Longest silence of a node: over an election, the loss of a node, and until all nodes have stopped serving.
+/// How long a node may send no data. It covers an election, the loss of a node, and the time that a restore waits for
+/// all nodes to stop serving.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
-/// Bytes read at once.
 const PIECE_BYTES: usize = 256 * 1024;
-/// What stands for standard output.
+/// The file name that means standard output.
 const STDOUT: &str = "-";
-/// Whoever may read a backup may try passwords at leisure.
+/// Only the owner may read a backup, because its password hashes allow offline guessing.
 const MODE: u32 = 0o600;
 
-/// Takes a backup.
+/// Downloads a backup to a file or to standard output.
 pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
     let api = Api::with_agent(&arguments.api, web_client::streaming(&arguments.api.url, SILENCE_MAX)?)?;
     let source = |api: &Api| Ok::<_, Failure>(api.stream("backup")?.into_with_config().limit(u64::MAX).reader());
     if arguments.output == Path::new(STDOUT) {
         let checked = copy(&mut source(&api)?, &mut io::stdout().lock())?;
-        // Standard output is the backup's.
+        // The summary goes to standard error, because standard output carries the backup.
         match arguments.api.json {
             true => output::complain(checked.object(None)),
             false => output::complain(checked.summary()),
@@ -43,14 +43,14 @@ pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
     }
     let path = &arguments.output;
     if path.exists() && !arguments.force {
-        return Err(Failure::new(format!("{} is there already; --force replaces it", path.display())));
+        return Err(Failure::new(format!("{} already exists; use --force to overwrite it", path.display())));
     }
     let checked = Unfinished::beside(path)?.filled(|file| copy(&mut source(&api)?, file))?;
     let sentence = format!("{}: {}", path.display(), checked.summary());
     output::done(arguments.api.json, &checked.object(Some(path)), sentence)
 }
 
-/// A file under a name of its own until it is whole and on the disk.
+/// An output file that has a temporary name until it is complete and synced.
 struct Unfinished<'p> {
     path: &'p Path,
     part: PathBuf,
@@ -59,14 +59,14 @@ struct Unfinished<'p> {
 
 impl<'p> Unfinished<'p> {
     fn beside(path: &'p Path) -> Result<Self, Failure> {
-        let name = path.file_name().ok_or_else(|| Failure::new(format!("{} is no file name", path.display())))?;
+        let name = path.file_name().ok_or_else(|| Failure::new(format!("{} is not a file name", path.display())))?;
         let part = path.with_file_name(format!(".{}.{}.part", name.to_string_lossy(), std::process::id()));
         let file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(&part);
         let file = file.map_err(|error| Failure::io(format!("cannot write {}", part.display()), &error))?;
         Ok(Unfinished { path, part, file })
     }
 
-    /// What is not filled to its end is removed.
+    /// Writes the file with `fill` and gives it its final name. Removes the temporary file on failure.
     fn filled<T>(mut self, fill: impl FnOnce(&mut File) -> Result<T, Failure>) -> Result<T, Failure> {
         let done = fill(&mut self.file).and_then(|filled| self.named().map(|()| filled));
         if done.is_err() {
@@ -85,7 +85,7 @@ impl<'p> Unfinished<'p> {
     }
 }
 
-/// What is known of a file that was read to its end.
+/// The header and size of a backup that was read and verified completely.
 struct Checked {
     head: BackupHead,
     bytes: u64,
@@ -108,7 +108,7 @@ impl Checked {
     }
 }
 
-/// Copies a backup and checks all of it.
+/// Copies a backup and verifies all of its content.
 fn copy(from: &mut impl Read, to: &mut impl Write) -> Result<Checked, Failure> {
     let progress = bar(0, "{bar:40} {pos}/{len} groups  {msg}");
     let mut reader = BackupReader::default();
@@ -120,7 +120,7 @@ fn copy(from: &mut impl Read, to: &mut impl Write) -> Result<Checked, Failure> {
             Ok(0) => break,
             Ok(read) => read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(Failure::io("the backup breaks off", &error)),
+            Err(error) => return Err(Failure::io("cannot read the rest of the backup", &error)),
         };
         bytes += read as u64;
         reader.push(&piece[..read]);
@@ -139,7 +139,7 @@ fn copy(from: &mut impl Read, to: &mut impl Write) -> Result<Checked, Failure> {
     }
     progress.finish_and_clear();
     reader.finish().map_err(|error| Failure::new(error.to_string()))?;
-    let head = head.ok_or_else(|| Failure::new("the backup has no head"))?;
+    let head = head.ok_or_else(|| Failure::new("the backup has no header"))?;
     Ok(Checked { head, bytes })
 }
 
@@ -150,14 +150,14 @@ struct Restored {
     accounts: u64,
     clients: u64,
     messages: u64,
-    /// Older nodes do not say it.
+    /// Older releases omit this field.
     #[serde(default)]
     sessions: u64,
     #[serde(default)]
     queued_messages: u64,
 }
 
-/// Checks a backup, and has a new cluster take it over.
+/// Verifies a backup and restores it into an empty cluster.
 pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     let path = &arguments.file;
     let open = || File::open(path).map_err(|error| Failure::io(format!("cannot read {}", path.display()), &error));
@@ -165,7 +165,7 @@ pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
         Failure::of(failure.sentences().iter().map(|why| format!("{}: {why}", path.display())).collect())
     })?;
     if arguments.check {
-        let sentence = format!("{}: {}, whole", path.display(), checked.summary());
+        let sentence = format!("{}: {}, verified", path.display(), checked.summary());
         return output::done(arguments.api.json, &checked.object(Some(path)), sentence);
     }
     let api = Api::with_agent(&arguments.api, web_client::streaming(&arguments.api.url, SILENCE_MAX)?)?;
@@ -174,17 +174,17 @@ pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     let answer = api.post_file("backup", checked.bytes, SendBody::from_owned_reader(body));
     progress.finish_and_clear();
     let restored: Restored = serde_json::from_slice(&answer?)
-        .map_err(|_| Failure::new("the answer is not that of a node's admin address"))?;
+        .map_err(|_| Failure::new("unexpected response; check that --url is a node's admin address"))?;
     let Restored { backup, cluster, accounts, clients, messages, sessions, queued_messages } = &restored;
     let sentence = format!(
-        "restored backup {backup} of cluster {cluster:?}: {accounts} accounts, policies and records, {clients} clients \
+        "restored backup {backup} of cluster {cluster:?}: {accounts} users, policies and records, {clients} clients \
          (all offline), {messages} retained messages, {sessions} sessions with {queued_messages} queued messages\n\
-         The accounts are those of the backup from now on."
+         The cluster now has the users from the backup."
     );
     output::done(arguments.api.json, &json!(restored), sentence)
 }
 
-/// On a terminal; nothing elsewhere.
+/// Creates a progress bar that is drawn only if standard error is a terminal.
 fn bar(total: u64, template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::stderr()).with_style(style)
@@ -221,7 +221,7 @@ mod tests {
             Ok(_) => panic!("copied"),
             Err(failure) => failure.sentences().join(" "),
         };
-        assert_eq!(refused(b"{}"), "this is no backup of Rollcall");
-        assert!(refused(b"rollcall backup\n\x01").contains("it was cut"));
+        assert_eq!(refused(b"{}"), "the file is not a Rollcall backup");
+        assert!(refused(b"rollcall backup\n\x01").contains("is truncated"));
     }
 }

@@ -13,7 +13,7 @@ use rollcall_terminal::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// Clients asked for at once.
+/// The number of clients per request.
 const PAGE: u64 = 1000;
 const HEADER: [&str; 6] = ["client", "state", "node", "account", "protocol", "since"];
 
@@ -23,7 +23,7 @@ struct Page {
     cursor: Option<String>,
 }
 
-/// Prints the clients page by page, as they come.
+/// Prints each page of clients as it arrives.
 pub(crate) fn list(arguments: &ClientsArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let mut filters = String::new();
@@ -75,12 +75,11 @@ fn row(client: &Value) -> Vec<String> {
     vec![text("client_id"), state.to_owned(), text("node"), text("username"), protocol, since]
 }
 
-/// Ends a connection.
+/// Disconnects a client and optionally deletes its session.
 pub(crate) fn kick(arguments: &KickArguments) -> Result<(), Failure> {
     let and_session = if arguments.delete_session { "?delete_session=true" } else { "" };
     Api::new(&arguments.api)?.delete(&format!("clients/{}{and_session}", encode_segment(&arguments.id)))?;
-    let what =
-        if arguments.delete_session { "its connection and its session are over" } else { "its connection is over" };
+    let what = if arguments.delete_session { "disconnected and session deleted" } else { "disconnected" };
     output::done(
         arguments.api.json,
         &json!({ "client_id": arguments.id, "kicked": true, "session_deleted": arguments.delete_session }),

@@ -1,4 +1,4 @@
-//! `rollcall log-level`: what one node logs, read or changed while it runs.
+//! `rollcall log-level`: shows or changes a running node's log level.
 
 use super::{Api, Method, arguments::LogLevelArguments};
 use rollcall_terminal::{failure::Failure, output};
@@ -10,7 +10,7 @@ struct Level {
     directives: String,
 }
 
-/// Reads or changes it, and prints what is in force then.
+/// Sets the log level if one is given, and prints the level in effect.
 pub(crate) fn log_level(arguments: &LogLevelArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let answer = match &arguments.directives {
@@ -21,6 +21,6 @@ pub(crate) fn log_level(arguments: &LogLevelArguments) -> Result<(), Failure> {
             api.send(Method::Put, "log-level", &[], &body)?
         }
     };
-    let level: Level = serde_json::from_slice(&answer).map_err(|_| Failure::new("the answer is no log level"))?;
+    let level: Level = serde_json::from_slice(&answer).map_err(|_| Failure::new("the response is not a log level"))?;
     output::done(arguments.api.json, &json!(level), &level.directives)
 }

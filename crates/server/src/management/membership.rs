@@ -1,5 +1,5 @@
-//! `rollcall join` and `rollcall leave`: instructing members, and waiting until they have come or gone. Nodes join by
-//! themselves, through their seeds; here somebody waits for it.
+//! `rollcall join` and `rollcall leave`. A node joins automatically through its seeds, so `join` only waits for that.
+//! `leave` requests a node's removal and can wait for it.
 
 use super::{Api, Node};
 use crate::{
@@ -14,7 +14,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
@@ -35,7 +34,7 @@ struct Partition {
     moving: bool,
 }
 
-/// Waits until a node is a member that serves and has its share.
+/// Waits until a node is a member, serves clients and has its share of the partitions.
 pub(crate) fn join(arguments: &JoinArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     wait(&arguments.wait, || {
@@ -47,7 +46,7 @@ pub(crate) fn join(arguments: &JoinArguments) -> Result<(), Failure> {
     output::done(
         arguments.api.json,
         &json!({ "name": name, "state": "joined" }),
-        format_args!("{name} is a member, serves, and has its share of the partitions"),
+        format_args!("{name} is a member, serves clients and has its share of the partitions"),
     )
 }
 
@@ -59,7 +58,7 @@ pub(crate) fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
         return output::done(
             arguments.api.json,
             &json!({ "name": name, "state": "leaving" }),
-            format_args!("{name} is leaving: its clients go elsewhere, others take over what it holds, then it ends"),
+            format_args!("{name} is leaving: it disconnects its clients, transfers its replicas and then exits"),
         );
     }
     wait(&arguments.wait, || Ok(left(name, &api.read("cluster")?)))?;
@@ -67,8 +66,8 @@ pub(crate) fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
     output::done(arguments.api.json, &gone, format_args!("{name} has left the cluster"))
 }
 
-/// Polls until nothing is left to wait for, and prints what it waits for whenever that changes. A node
-/// that does not answer now may answer in a moment.
+/// Polls until `look` returns `None`, and prints the pending condition whenever it changes. Errors are retried until
+/// the timeout, because an unreachable node may recover.
 fn wait(arguments: &WaitArguments, look: impl Fn() -> Result<Option<String>, Failure>) -> Result<(), Failure> {
     let until = Instant::now() + Duration::from_secs(arguments.timeout_s);
     let mut last_printed = String::new();
@@ -83,54 +82,54 @@ fn wait(arguments: &WaitArguments, look: impl Fn() -> Result<Option<String>, Fai
             last_printed = waits;
         }
         if Instant::now() + LOOK_EVERY > until {
-            return Err(Failure::new(format!("not within {} s: {last_printed}", arguments.timeout_s)));
+            return Err(Failure::new(format!("timed out after {} s: {last_printed}", arguments.timeout_s)));
         }
-        #[allow(clippy::disallowed_methods, reason = "another process is asked, which tells nobody of changes")]
+        #[allow(clippy::disallowed_methods, reason = "polls another process, which sends no change notifications")]
         thread::sleep(LOOK_EVERY);
     }
 }
 
-/// What the node still lacks; `None` when it has joined.
+/// Describes what the join is still waiting for. Returns `None` once the node has joined.
 fn joined(name: &str, cluster: &Cluster, partitions: &[Partition]) -> Option<String> {
-    // A replaced one of the same name may still be leaving.
+    // A replaced member with the same name may still be leaving.
     let named = cluster.members.iter().filter(|member| member.name == name);
     let Some(member) = named.min_by_key(|member| member.leaving) else {
         return Some(format!(
-            "{name} is no member yet: start it with this cluster's seeds and an empty data directory"
+            "{name} is not a member yet: start it with this cluster's seeds and an empty data directory"
         ));
     };
     if member.leaving {
         return Some(format!("{name} is leaving the cluster"));
     }
     if member.draining {
-        return Some(format!("{name} is drained: `rollcall drain {name} --undo` lets it serve"));
+        return Some(format!("{name} is drained: run `rollcall drain {name} --undo` to let it serve clients"));
     }
     if !member.alive {
-        return Some(format!("{name} is a member and does not serve yet"));
+        return Some(format!("{name} is a member but does not serve clients yet"));
     }
     let coming = partitions.iter().filter(|partition| partition.moving && partition.replicas.contains(&member.id));
     let coming = coming.count();
     if coming > 0 {
-        return Some(format!("{name} serves; {coming} partitions are on their way to it"));
+        return Some(format!("{name} is serving; {coming} partitions are being moved to it"));
     }
     let all_serve = cluster.members.iter().all(|member| member.alive && !member.leaving && !member.draining);
     let members = u16::try_from(cluster.members.len()).unwrap_or(u16::MAX).max(1);
     let share = u32::from(cluster.partitions) * u32::from(cluster.replicas.min(members)) / u32::from(members);
-    // Where somebody is down, nobody can tell how much a node is to hold.
+    // A node's share can only be computed while all members are serving.
     (all_serve && u32::from(member.partitions) < share)
-        .then(|| format!("{name} serves; it holds {} partitions of about {share}", member.partitions))
+        .then(|| format!("{name} is serving; it holds {} partitions and should hold about {share}", member.partitions))
 }
 
-/// What keeps the node; `None` when it is gone.
+/// Describes what the removal is still waiting for. Returns `None` once the node has left.
 fn left(name: &str, cluster: &Cluster) -> Option<String> {
     let member = cluster.members.iter().find(|member| member.name == name && member.leaving);
     let there = cluster.members.iter().any(|member| member.name == name && !member.leaving);
     match member {
         Some(member) if member.partitions > 0 => {
-            Some(format!("{name} is leaving: {} partitions are to be held by others", member.partitions))
+            Some(format!("{name} is leaving: {} partitions must still move to other nodes", member.partitions))
         }
-        Some(_) => Some(format!("{name} is leaving: it hands over what it holds, and ends")),
-        None => there.then(|| format!("{name} is not known to leave yet")),
+        Some(_) => Some(format!("{name} is leaving: it hands over its remaining roles and then exits")),
+        None => there.then(|| format!("{name} is not marked as leaving yet")),
     }
 }
 
@@ -158,10 +157,10 @@ mod tests {
                 [Partition { replicas: vec![1, 2, 4], moving }, Partition { replicas: vec![1], moving: true }];
             joined("n4", cluster, &partitions).unwrap_or_default()
         };
-        assert!(waits(&cluster(others().collect()), false).contains("no member yet"));
-        assert!(waits(&with(Node { alive: false, ..node(4, 0) }), false).contains("does not serve yet"));
-        assert!(waits(&with(node(4, 0)), true).contains("1 partitions are on their way"));
-        assert!(waits(&with(node(4, 3)), false).contains("3 partitions of about 4"));
+        assert!(waits(&cluster(others().collect()), false).contains("not a member yet"));
+        assert!(waits(&with(Node { alive: false, ..node(4, 0) }), false).contains("does not serve clients yet"));
+        assert!(waits(&with(node(4, 0)), true).contains("1 partitions are being moved"));
+        assert!(waits(&with(node(4, 3)), false).contains("3 partitions and should hold about 4"));
         assert_eq!(waits(&with(node(4, 4)), false), "");
         assert!(waits(&with(Node { draining: true, ..node(4, 4) }), false).contains("--undo"));
         assert!(waits(&with(Node { leaving: true, ..node(4, 4) }), false).contains("leaving"));
@@ -174,7 +173,7 @@ mod tests {
     #[test]
     fn a_node_has_left_when_it_is_listed_no_more() {
         let waits = |member: Node| left("n4", &cluster(vec![node(1, 6), member])).unwrap_or_default();
-        assert!(waits(node(4, 2)).contains("not known to leave"));
+        assert!(waits(node(4, 2)).contains("not marked as leaving"));
         assert!(waits(Node { leaving: true, ..node(4, 2) }).contains("2 partitions"));
         assert!(waits(Node { leaving: true, ..node(4, 0) }).contains("hands over"));
         assert_eq!(left("n4", &cluster(vec![node(1, 6)])), None);

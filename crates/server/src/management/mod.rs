@@ -1,5 +1,5 @@
-//! The operator's verbs, over the management API of any node of a cluster. Here are those about its members; clients, users
-//! and policies have files of their own.
+//! The management subcommands, which call the management API of any node. This file has the API client, `nodes` and
+//! `drain`.
 
 pub(crate) mod arguments;
 pub(crate) mod backup;
@@ -19,9 +19,8 @@ use serde_json::{Value, json};
 use std::{path::Path, time::Duration};
 use ureq::{Agent, http::Response};
 
-/// Longest wait for an answer: longer than a node waits for its quorum.
+/// Longer than a node's own quorum timeout, so that the node can report that error first.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// Longest answer that is read, in bytes.
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Deserialize)]
@@ -47,17 +46,19 @@ struct Problem {
     detail: String,
 }
 
-/// Prints the members as the node knows them.
+/// Prints the cluster's members as the addressed node knows them.
 pub(crate) fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
     let body = Api::new(&arguments.api)?.get("nodes")?;
     if arguments.api.json_lines {
-        let list: Value = serde_json::from_slice(&body).map_err(|_| Failure::new("the answer is no list of nodes"))?;
+        let list: Value =
+            serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;
         return output::json_list("nodes", list["nodes"].as_array().map_or(&[], Vec::as_slice), true);
     }
     if arguments.api.json {
         return output::json(String::from_utf8_lossy(&body));
     }
-    let Nodes { nodes } = serde_json::from_slice(&body).map_err(|_| Failure::new("the answer is no list of nodes"))?;
+    let Nodes { nodes } =
+        serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;
     let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
     let header = ["name", "id", "state", "zone", "partitions", "votes", "mesh"];
     output::print(output::table(&header, &rows, &mut Vec::new(), true))
@@ -92,33 +93,34 @@ pub(crate) fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
         api.send(Method::Post, &path, &[], "")?;
     }
     let sentence = match arguments.undo {
-        true => format!("{name} serves again as soon as it is ready"),
+        true => format!("{name} will serve clients again as soon as it is ready"),
         false => {
             format!(
-                "{name} is drained: its clients go elsewhere, and it serves nobody until `rollcall drain {name} --undo`"
+                "{name} is drained: it disconnects its clients and accepts none until you run `rollcall drain \
+                 {name} --undo`"
             )
         }
     };
     output::done(arguments.api.json, &json!({ "name": name, "draining": !arguments.undo }), sentence)
 }
 
-/// What stands for an account on the machine of the node that has this configuration.
+/// Returns the `Authorization` value for `--as-node`, derived from the cluster secret in this configuration file.
 fn proof_of(file: &Path) -> Result<String, Failure> {
     let config = configuration::load(Some(file))?.config;
     let secret = config.cluster.secret.ok_or_else(|| {
-        Failure::new(format!("{}: there is no cluster.secret in it, which would be the proof", file.display()))
+        Failure::new(format!("{}: cluster.secret is not set, but --as-node needs it to authenticate", file.display()))
     })?;
     Ok(rollcall_node::prove_secret(secret.reveal()))
 }
 
-/// How something is sent.
+/// The HTTP method of a request with a body.
 #[derive(Clone, Copy)]
 enum Method {
     Post,
     Put,
 }
 
-/// The management API of one node.
+/// A client for one node's management API.
 struct Api {
     agent: Agent,
     base: String,
@@ -130,7 +132,7 @@ impl Api {
         Api::with_agent(arguments, web_client::agent(&arguments.url, ANSWER_WITHIN)?)
     }
 
-    /// Over this client, for what takes longer than an answer.
+    /// Uses the given HTTP agent, for transfers that take longer than the normal request timeout.
     fn with_agent(arguments: &ManagementArguments, agent: Agent) -> Result<Api, Failure> {
         let authorization = match &arguments.as_node {
             Some(file) => Some(proof_of(file)?),
@@ -140,7 +142,7 @@ impl Api {
         Ok(Api { agent, base, authorization })
     }
 
-    /// An answer of any length, read as it comes.
+    /// Sends a GET request and returns the response body as a stream, without a size limit.
     fn stream(&self, path: &str) -> Result<ureq::Body, Failure> {
         let request = self.agent.get(format!("{}/{path}", self.base));
         let answer = match &self.authorization {
@@ -149,11 +151,11 @@ impl Api {
         };
         match answer {
             Ok(answer) if answer.status().is_success() => Ok(answer.into_body()),
-            refused => self.finish(refused).and(Err(Failure::new(format!("{}: no answer", self.base)))),
+            refused => self.finish(refused).and(Err(Failure::new(format!("{}: no response", self.base)))),
         }
     }
 
-    /// With a file as its body.
+    /// Sends a POST request with a file of the given size as its body.
     fn post_file(&self, path: &str, bytes: u64, body: ureq::SendBody<'_>) -> Result<Vec<u8>, Failure> {
         let mut request = self.agent.post(format!("{}/{path}", self.base)).header("Content-Length", bytes.to_string());
         if let Some(authorization) = &self.authorization {
@@ -178,7 +180,7 @@ impl Api {
         })
     }
 
-    /// With a JSON body.
+    /// Sends a request with a JSON body.
     fn send(&self, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> Result<Vec<u8>, Failure> {
         let target = format!("{}/{path}", self.base);
         let mut request = match method {
@@ -194,7 +196,7 @@ impl Api {
         self.finish(request.header("Content-Type", "application/json").send(body))
     }
 
-    /// An answer as JSON.
+    /// Sends a GET request and parses the response as JSON.
     fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         let body = self.get(path)?;
         serde_json::from_slice(&body).map_err(|error| Failure::new(format!("{}: {error}", self.base)))

@@ -32,12 +32,11 @@ struct Explained {
     allowed: bool,
     decided_by: String,
     rule: Option<String>,
-    /// Older nodes do not say it.
+    /// Older releases omit this field.
     #[serde(default)]
     stored_user: Option<bool>,
 }
 
-/// One of the verbs.
 pub(crate) fn run(command: &PoliciesCommand) -> Result<(), Failure> {
     match command {
         PoliciesCommand::List(arguments) => list(arguments),
@@ -53,7 +52,7 @@ fn path(name: &str) -> String {
     format!("policies/{}", encode_segment(name))
 }
 
-/// JSON in any case, since it is what `set` takes: for people over several lines.
+/// Prints the policy as JSON, the format that `set` accepts. The JSON is indented unless `--json` is given.
 fn show(arguments: &NamedArguments) -> Result<(), Failure> {
     let policy: Value = Api::new(&arguments.api)?.read(&path(&arguments.name))?;
     match arguments.api.json {
@@ -66,7 +65,7 @@ fn place(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
     let PolicyPlaceArguments { name, place, api } = arguments;
     let body = json!({ "place": place }).to_string();
     Api::new(api)?.send(Method::Put, &format!("{}/place", path(name)), &[], &body)?;
-    let sentence = format!("{} is at place {place}, or at the end if that comes before", printable(name));
+    let sentence = format!("moved {} to position {place}, or to the end if the list is shorter", printable(name));
     output::done(api.json, &json!({ "name": name, "place": place }), sentence)
 }
 
@@ -75,8 +74,9 @@ fn remove(arguments: &NamedArguments) -> Result<(), Failure> {
     Api::new(&arguments.api)?.delete(&path(name))?;
     if name == "default_policy" && !arguments.api.json {
         output::complain(
-            "connecting, publishing and subscribing now depend on the other policies and auth.policy_default_effect, for \
-             administrators too; check an account with `rollcall policies explain`",
+            "connecting, publishing and subscribing now depend on the other policies and \
+             auth.policy_default_effect, for administrators too; check a user's access with `rollcall \
+             policies explain`",
         );
     }
     let removed = json!({ "name": name, "removed": true });
@@ -129,15 +129,15 @@ fn read(file: &Path) -> Result<Vec<Value>, Failure> {
     read.map_err(|error| Failure::io(format_args!("cannot read {name}"), &error))?;
     let text = rollcall_text_files::text(&bytes).map_err(|error| Failure::new(format!("{name}: {error}")))?;
     let value: Value =
-        serde_json::from_str(&text).map_err(|error| Failure::new(format!("{name} is no JSON: {error}")))?;
+        serde_json::from_str(&text).map_err(|error| Failure::new(format!("{name} is not valid JSON: {error}")))?;
     match value {
         Value::Array(policies) => Ok(policies),
         Value::Object(mut fields) => match fields.remove("policies") {
             Some(Value::Array(policies)) => Ok(policies),
-            Some(_) => Err(Failure::new(format!("{name}: policies is no array"))),
+            Some(_) => Err(Failure::new(format!("{name}: `policies` is not an array"))),
             None => Ok(vec![Value::Object(fields)]),
         },
-        _ => Err(Failure::new(format!("{name} holds no policy"))),
+        _ => Err(Failure::new(format!("{name} must contain a policy object or an array of policies"))),
     }
 }
 
@@ -164,12 +164,12 @@ fn explain(arguments: &PolicyExplainArguments) -> Result<(), Failure> {
         return output::json(String::from_utf8_lossy(&body));
     }
     let explained: Explained =
-        serde_json::from_slice(&body).map_err(|_| Failure::new("the answer explains nothing"))?;
+        serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a policy explanation"))?;
     let rule = explained.rule.map(|rule| format!(" {}", printable(&rule))).unwrap_or_default();
     let verdict = if explained.allowed { "allowed" } else { "denied" };
     if let (Some(username), Some(false)) = (&arguments.username, explained.stored_user) {
         output::complain(format_args!(
-            "no stored user is named {username}: it comes in only if another authenticator accepts it"
+            "no stored user is named {username}: it can connect only if another authenticator accepts it"
         ));
     }
     output::print(format!("{verdict} by {}{rule}\n", explained.decided_by.replace('_', " ")))

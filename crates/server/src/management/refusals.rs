@@ -18,13 +18,16 @@ struct Refusals {
     unanswered: Vec<String>,
 }
 
-/// Prints them, the latest first.
+/// Prints the rejected connections, newest first.
 pub(crate) fn list(arguments: &RefusalsArguments) -> Result<(), Failure> {
     let text = encode_segment(arguments.text.as_deref().unwrap_or_default());
     let api = Api::new(&arguments.api)?;
     let found: Refusals = api.read(&format!("refusals?limit={}&text={text}", arguments.limit))?;
     for node in &found.unanswered {
-        output::complain(format_args!("{} did not answer: what only it knows is missing", printable(node)));
+        output::complain(format_args!(
+            "{} did not respond: connections that it rejected are not listed",
+            printable(node)
+        ));
     }
     if arguments.api.json {
         return found.refusals.iter().try_for_each(output::json);

@@ -12,7 +12,7 @@ use rollcall_terminal::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// Sessions asked for at once.
+/// The number of sessions per request.
 const PAGE: usize = 1000;
 const HEADER: [&str; 8] = ["client", "state", "account", "subscriptions", "queued", "bytes", "expires", "dropped"];
 
@@ -37,7 +37,7 @@ pub(crate) fn run(command: &SessionsCommand) -> Result<(), Failure> {
     }
 }
 
-/// Prints the sessions page by page, as they come.
+/// Prints each page of sessions as it arrives.
 fn list(arguments: &SessionListArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let (mut left, mut after, mut widths) = (arguments.limit.unwrap_or(usize::MAX), String::new(), Vec::new());
@@ -51,7 +51,7 @@ fn list(arguments: &SessionListArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The first page, which sets the widths, has the header.
+/// Prints one page. The first page also prints the header and sets the column widths.
 fn print(sessions: &[Value], as_json: bool, widths: &mut Vec<usize>) -> Result<(), Failure> {
     if as_json {
         return sessions.iter().try_for_each(output::json);
@@ -74,7 +74,7 @@ fn row(session: &Value) -> Vec<String> {
     let mut row = vec![text("client_id"), state.to_owned()];
     row.extend(["username", "subscriptions", "queued_messages", "queued_bytes"].map(text));
     row.push(expires);
-    // A node of an earlier release does not count them.
+    // Older releases do not count dropped messages.
     row.push(session["dropped_messages"].as_u64().map_or_else(|| "-".to_owned(), |dropped| dropped.to_string()));
     row
 }

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde_json::json;
 use std::io;
 
-/// Users asked for at once.
+/// The number of users per request.
 const PAGE: u64 = 1000;
 
 #[derive(Deserialize)]
@@ -31,7 +31,6 @@ struct User {
     role: String,
 }
 
-/// One of the verbs.
 pub(crate) fn run(command: &UsersCommand) -> Result<(), Failure> {
     match command {
         UsersCommand::List(arguments) => list(arguments),
@@ -68,11 +67,11 @@ fn list(arguments: &ListArguments) -> Result<(), Failure> {
 fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
     let (name, role) = (&arguments.name, arguments.role.name());
     let body = json!({"role": role, "password": password(&arguments.new)?});
-    // One that is there keeps its password.
+    // `If-None-Match` prevents overwriting an existing user's password.
     let sent = Api::new(&arguments.api)?.send(Method::Put, &path(name), &[("If-None-Match", "*")], &body.to_string());
     sent.map_err(|failure| match failure.sentences() {
         [why] if why.starts_with("412") => Failure::new(format!(
-            "412: {} is there already; `rollcall users role` and `rollcall users password` change it",
+            "412: {} already exists; change it with `rollcall users role` or `rollcall users password`",
             printable(name)
         )),
         _ => failure,
@@ -84,7 +83,7 @@ fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
 fn change_role(arguments: &UserRoleArguments) -> Result<(), Failure> {
     let (name, role) = (&arguments.name, arguments.role.name());
     let (api, path) = (Api::new(&arguments.api)?, path(name));
-    // One that is not there is not to be made: that would take a password.
+    // Fail if the user does not exist: creating one would require a password.
     api.get(&path)?;
     api.send(Method::Put, &path, &[("If-Match", "*")], &json!({ "role": role }).to_string())?;
     let changed = json!({ "username": name, "role": role });
@@ -103,7 +102,7 @@ fn change_password(arguments: &UserPasswordArguments) -> Result<(), Failure> {
     let name = &arguments.name;
     Api::new(&arguments.api)?.send(Method::Put, &format!("{}/password", path(name)), &[], &body.to_string())?;
     let changed = json!({ "username": name, "password_changed": true });
-    output::done(arguments.api.json, &changed, format_args!("{} has another password", printable(name)))
+    output::done(arguments.api.json, &changed, format_args!("changed the password of {}", printable(name)))
 }
 
 fn password(arguments: &NewPasswordArguments) -> Result<String, Failure> {
@@ -112,12 +111,12 @@ fn password(arguments: &NewPasswordArguments) -> Result<String, Failure> {
     }
     let mut line = String::new();
     io::stdin().read_line(&mut line).map_err(|error| Failure::io("cannot read standard input", &error))?;
-    // PowerShell and some editors put a byte-order mark before it.
+    // PowerShell and some editors prepend a byte-order mark.
     let password = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned();
     match password.is_empty() {
-        true => {
-            Err(Failure::new("no password: give --new-password, ROLLCALL_NEW_PASSWORD or a line on standard input"))
-        }
+        true => Err(Failure::new(
+            "no password given; use --new-password, ROLLCALL_NEW_PASSWORD or a line on standard input",
+        )),
         false => Ok(password),
     }
 }

@@ -1,7 +1,7 @@
-//! Lines of an id list as editors and spreadsheets save them.
+//! Parses the lines of a client id list that was saved by an editor or a spreadsheet.
 //!
-//! A client id may contain spaces, quotes and commas, so each line is first queried as it is. The rules here apply only to
-//! a line that the cluster does not know as a client.
+//! A client id may contain spaces, quotes and commas, so each line is first queried unchanged. The rules here apply
+//! only to a line that is not a known client id.
 
 /// Column separators of CSV and TSV files.
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
@@ -9,22 +9,21 @@ const SEPARATORS: [char; 3] = [',', ';', '\t'];
 const HEADINGS: [&str; 10] =
     ["id", "ids", "client", "clients", "clientid", "clientids", "device", "devices", "deviceid", "vin"];
 
-/// How to read a line that is not a known client id.
+/// The interpretation of a line that is not a known client id.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Reading<'a> {
     /// An id, without the padding, quotes and empty columns around it.
     Id(String),
-    /// An id, or other text such as a title; the user gets a warning.
+    /// An id or other text, such as a title. The line is queried as an id and the user gets a warning.
     Doubtful(&'a str),
-    /// A column heading.
     Heading,
     /// A row of empty cells, or a spreadsheet's `sep=` line.
     Blank,
-    /// No single id can be taken from it, for this reason.
+    /// The line does not contain exactly one usable id, for this reason.
     Ambiguous(&'static str),
 }
 
-/// Reads the line with this number.
+/// Parses one line. `number` starts at 1; only the first line can be a heading.
 pub(super) fn read(number: usize, line: &str) -> Reading<'_> {
     let cell = line.trim_matches(|c| is_padding(c) || SEPARATORS.contains(&c));
     if cell.is_empty() || cell == "\"\"" || (number == 1 && cell == "sep=") {
@@ -48,17 +47,18 @@ pub(super) fn read(number: usize, line: &str) -> Reading<'_> {
     }
 }
 
-/// White space, and invisible characters that come from copying text or joining files.
+/// Returns true for white space, and for invisible characters that come from copying text or joining files.
 fn is_padding(c: char) -> bool {
     c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}'..='\u{200f}' | '\u{1a}')
 }
 
-/// Characters that suggest other text than an id: spaces, stray quotes, markup, terminal codes and decomposed accents.
+/// Returns true for characters that suggest the text is not an id: spaces, stray quotes, markup, terminal codes and
+/// decomposed accents.
 fn is_unusual(c: char) -> bool {
     is_padding(c) || c.is_control() || matches!(c, '|' | '"' | '\'' | '`' | '*' | '<' | '\u{300}'..='\u{36f}')
 }
 
-/// The content of one quoted cell (RFC 4180), also in the form `="0042"` that keeps leading zeros.
+/// Returns the content of one quoted cell (RFC 4180). Also accepts the form `="0042"`, which preserves leading zeros.
 fn unquoted(cell: &str) -> Option<String> {
     let quotes = [("\"", "\""), ("=\"", "\""), ("'", "'"), ("\u{201c}", "\u{201d}")];
     quotes.into_iter().find_map(|(open, close)| {
@@ -69,7 +69,7 @@ fn unquoted(cell: &str) -> Option<String> {
     })
 }
 
-/// Scientific notation such as `3.56938E+14`, which is what a spreadsheet makes of an IMEI.
+/// Returns true for scientific notation such as `3.56938E+14`, which is how a spreadsheet exports an IMEI.
 fn is_rounded_number(cell: &str) -> bool {
     let is_number = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_digit() || c == '.' || c == ',');
     cell.split_once("E+").is_some_and(|(mantissa, exponent)| is_number(mantissa) && is_number(exponent))

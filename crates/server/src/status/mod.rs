@@ -1,5 +1,5 @@
-//! `rollcall status`: asks one node about clients, up to a thousand at a time, and prints what it says. A client that nobody
-//! could answer for makes the exit code 1; being offline does not.
+//! `rollcall status`: queries one node for the status of clients, in batches of up to 1,000, and prints the results.
+//! The exit code is 1 if any client's status is unknown. An offline client is not a failure.
 
 mod id_list;
 mod question;
@@ -19,26 +19,26 @@ use std::{
     thread,
 };
 
-/// Ids asked about and printed together: as many as one call takes.
+/// The number of ids that are queried and printed together. It equals the limit of one batch request.
 const BATCH_IDS: usize = 1000;
-/// Bytes of them from which on no further one is taken: one call takes 1 MiB, quotes and escapes included.
+/// A batch is sent once its ids reach this size. A request is limited to 1 MiB, including quotes and escapes.
 const BATCH_BYTES: usize = 256 * 1024;
-/// So few are asked about one by one, at the same time: that returns the read position of each as well.
+/// Batches up to this size use concurrent single queries, which also return each client's partition and log index.
 const ONE_BY_ONE_MAX: usize = 16;
-/// From so many ids on, a progress bar is worth its line.
+/// The minimum number of ids for which a progress bar is shown.
 const PROGRESS_IDS_MIN: usize = 64;
-/// What stands for standard input among the ids.
+/// The id argument that means standard input.
 const STDIN: &str = "-";
 
-/// Warnings about single lines of the list; later ones are not printed.
+/// The maximum number of printed warnings about input lines.
 const WARNINGS_MAX: usize = 10;
 
 type Outcome = Result<Answer, NoAnswer>;
 
-/// An id as it was given, and its line if it came from standard input.
+/// The line number, if the id came from standard input, and the unmodified id.
 type Given = (Option<usize>, String);
 
-/// Asks about all ids, in their order.
+/// Queries all ids and prints the results in input order.
 pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     let authorization = arguments.account.authorization()?;
     let questioner = Questioner::new(&arguments.url, authorization, arguments.retries, arguments.timeout_ms)?;
@@ -75,12 +75,12 @@ pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     progress.finish_and_clear();
     match failed {
         0 => Ok(()),
-        1 => Err(Failure::new("one client has no answer")),
-        many => Err(Failure::new(format!("{many} clients have no answer"))),
+        1 => Err(Failure::new("the status of one client is unknown")),
+        many => Err(Failure::new(format!("the status of {many} clients is unknown"))),
     }
 }
 
-/// The ids of the command line, with the lines of standard input where `-` stands. Empty lines are skipped.
+/// Returns the ids on the command line, with `-` replaced by the non-empty lines of standard input.
 fn ids(arguments: &[String]) -> impl Iterator<Item = Result<Given, Failure>> {
     arguments.iter().flat_map(|argument| -> Box<dyn Iterator<Item = Result<Given, Failure>>> {
         if argument != STDIN {
@@ -94,8 +94,8 @@ fn ids(arguments: &[String]) -> impl Iterator<Item = Result<Given, Failure>> {
     })
 }
 
-/// Queries a batch as it was given. Lines that are not known clients are then read by [`id_list`], and queried again if
-/// that yields another id. Returns the rows to print.
+/// Queries a batch of unmodified ids. Lines that are not known clients are then parsed by [`id_list`], and queried
+/// again if that yields a different id. Returns the rows to print.
 fn resolve(
     batch: Vec<Given>,
     query: impl Fn(&[String]) -> Vec<Outcome>,
@@ -105,7 +105,7 @@ fn resolve(
     let first = query(&texts);
     let (mut ids, mut outcomes, mut changed) = (Vec::new(), Vec::new(), Vec::new());
     for ((number, text), mut outcome) in numbers.into_iter().zip(texts).zip(first) {
-        // 400: too long for an id, as a row with many columns can be.
+        // A 400 means that the line is too long for a client id, as a row with many columns can be.
         let is_unknown = matches!(
             &outcome,
             Ok(Answer { epoch: None, online: false, .. }) | Err(NoAnswer::Refused { status: 400, .. })
@@ -143,18 +143,19 @@ fn resolve(
 fn progress(arguments: &StatusArguments) -> ProgressBar {
     let from_stdin = arguments.ids.iter().any(|id| id == STDIN);
     let total = (!from_stdin).then_some(arguments.ids.len() as u64);
-    // Where the table itself appears on the terminal, it is the progress.
+    // If the table is printed to the terminal, it already shows the progress.
     let wanted = (from_stdin || arguments.ids.len() >= PROGRESS_IDS_MIN) && !io::stdout().is_terminal();
     let target = if wanted { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let template = match total {
-        Some(_) => "{bar:40} {pos}/{len} asked, {per_sec}, {eta} left",
-        None => "{spinner} {pos} asked, {per_sec}",
+        Some(_) => "{bar:40} {pos}/{len} queried, {per_sec}, {eta} left",
+        None => "{spinner} {pos} queried, {per_sec}",
     };
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::with_draw_target(total, target).with_style(style)
 }
 
-/// Asks about a batch: together where that is worth it and the server can, else one by one.
+/// Queries the ids with one batch request if there are enough of them and the server supports it, otherwise
+/// individually.
 fn ask(questioner: &Questioner, ids: &[String], concurrency: usize, progress: &ProgressBar) -> Vec<Outcome> {
     let together = match ids.len() {
         ..=ONE_BY_ONE_MAX => Together::OneByOne { retries: questioner.retries() },
@@ -171,7 +172,7 @@ fn ask(questioner: &Questioner, ids: &[String], concurrency: usize, progress: &P
     outcomes
 }
 
-/// Asks about a batch from several threads; the outcomes come back in the order of the ids.
+/// Queries the ids individually from several threads and returns the results in the order of the ids.
 fn ask_one_by_one(
     ask: impl Fn(&str) -> Outcome + Sync,
     ids: &[String],

@@ -1,5 +1,5 @@
-//! Questions over HTTP or HTTPS, asked again where the node says when: about one client, or about many at once where the
-//! server knows that call. Other products may not.
+//! Sends status queries over HTTP or HTTPS and retries them according to `Retry-After`. Batch queries are used only if
+//! the server supports them; other products may not.
 
 use crate::web_client;
 use rollcall_client::http::encode_segment;
@@ -16,18 +16,18 @@ use ureq::{
     http::{HeaderMap, Response},
 };
 
-/// Longest wait before a question is asked again, whatever the node says.
+/// The maximum delay before a retry, even if `Retry-After` specifies a longer one.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
-/// Wait where the node does not say how long.
+/// The delay before a retry if the response has no `Retry-After` header.
 const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(1);
-/// Longest answer about one client that is read, in bytes.
+/// The size limit for the response to a single query.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
-/// Longest answer about many: their ids come back, and those may have been 1 MiB.
+/// The size limit for a batch response. The response repeats the ids, which can total 1 MiB.
 const BATCH_ANSWER_BYTES_MAX: u64 = 8 << 20;
-/// Longest request target the gateway takes.
+/// The longest request target that the HTTP gateway accepts.
 const TARGET_BYTES_MAX: usize = 65_534;
 
-/// What a node says about a client.
+/// A client's status as a node reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) online: bool,
@@ -37,19 +37,18 @@ pub(super) struct Answer {
     pub(super) index: Option<u64>,
 }
 
-/// Why there is no answer.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum NoAnswer {
-    /// The node said something else than 200.
+    /// The node responded with a status other than 200.
     #[error("{status} {code}")]
     Refused { status: u16, code: String, retry_after: Option<Duration> },
-    /// Nothing came.
+    /// The request failed or timed out without a complete response.
     #[error("{0}")]
     Unreachable(String),
-    /// 200 with a body that is no answer.
-    #[error("the answer is no status")]
+    /// The node responded with 200, but the body is not a valid status.
+    #[error("the response is not a client status")]
     Malformed,
-    /// The id makes a request target longer than the gateway takes, and the server knows no other way to ask.
+    /// The id does not fit in a request target, and the server does not support the batch POST.
     #[error("the id is too long for a GET")]
     TooLong,
     /// A line of standard input is neither a known client nor a single id.
@@ -58,12 +57,12 @@ pub(super) enum NoAnswer {
 }
 
 impl NoAnswer {
-    /// The server does not know the call.
+    /// Returns true if the server does not support the endpoint.
     fn is_unknown_call(&self) -> bool {
         matches!(self, NoAnswer::Refused { status: 404 | 405 | 501, .. })
     }
 
-    /// HTTP status, where there was one.
+    /// Returns the HTTP status if the node rejected the query.
     pub(super) fn status(&self) -> Option<u16> {
         match self {
             NoAnswer::Refused { status, .. } => Some(*status),
@@ -71,7 +70,7 @@ impl NoAnswer {
         }
     }
 
-    /// The stable code of the problem, where there was one.
+    /// Returns the stable error code if the node rejected the query.
     pub(super) fn code(&self) -> Option<&str> {
         match self {
             NoAnswer::Refused { code, .. } => Some(code),
@@ -80,23 +79,22 @@ impl NoAnswer {
     }
 }
 
-/// What becomes of a question about many clients.
 pub(super) enum Together {
-    /// In the order of the ids.
+    /// The statuses, in the order of the ids.
     Answered(Vec<Answer>),
-    /// None of them has an answer.
+    /// The query failed for all ids.
     Unanswered(NoAnswer),
-    /// Each must be asked about by itself, and again this often.
+    /// The caller must query each id individually, with this many retries.
     OneByOne { retries: u8 },
 }
 
-/// Asks one node; cheap to share between threads.
+/// Sends status queries to one node. Threads can share one instance.
 pub(super) struct Questioner {
     agent: Agent,
     base: String,
     authorization: Option<String>,
     retries: u8,
-    /// The server has said that it answers no batches.
+    /// Set once the server has rejected a batch query as unsupported.
     one_by_one: AtomicBool,
 }
 
@@ -110,7 +108,7 @@ struct Batch {
     results: Vec<One>,
 }
 
-/// Partition and index are those of one question alone.
+/// One result in a batch response. Unlike a single query's response, it has no partition and index.
 #[derive(Deserialize)]
 struct One {
     client_id: String,
@@ -136,7 +134,7 @@ impl Questioner {
         Ok(Questioner { agent, base, authorization, retries, one_by_one: AtomicBool::new(false) })
     }
 
-    /// Asks about one client.
+    /// Queries one client. Uses the batch endpoint if the id is too long for a URL.
     pub(super) fn ask(&self, id: &str, retries: u8) -> Result<Answer, NoAnswer> {
         let url = format!("{}/client-id/{}/status", self.base, encode_segment(id));
         if url.len() <= TARGET_BYTES_MAX {
@@ -153,7 +151,7 @@ impl Questioner {
         }
     }
 
-    /// Asks about many clients at once.
+    /// Queries many clients with one request.
     pub(super) fn ask_together(&self, ids: &[String]) -> Together {
         if self.one_by_one.load(Relaxed) {
             return Together::OneByOne { retries: self.retries };
@@ -167,12 +165,13 @@ impl Questioner {
             Err(no_answer @ (NoAnswer::Refused { status: 401 | 403 | 429, .. } | NoAnswer::Unreachable(_))) => {
                 Together::Unanswered(no_answer)
             }
-            // One bad id, or one partition without a quorum, keeps all the others from their answers. They have waited.
+            // One invalid id or one partition without a quorum fails the whole batch. Any retries were already spent on
+            // the batch request.
             Err(_) => Together::OneByOne { retries: 0 },
         }
     }
 
-    /// How often to ask again after 429 and 503.
+    /// Returns the maximum number of retries after 429 and 503.
     pub(super) fn retries(&self) -> u8 {
         self.retries
     }
@@ -203,7 +202,7 @@ impl Questioner {
         let sent = request.send(json!({ "client_ids": ids }).to_string());
         let (_, body) = whole(sent, BATCH_ANSWER_BYTES_MAX)?;
         let Batch { results } = serde_json::from_slice(&body).map_err(|_| NoAnswer::Malformed)?;
-        // An answer that belongs to another id would be a wrong one.
+        // The results must match the requested ids, or a status could be shown for the wrong client.
         if !results.iter().map(|one| &one.client_id).eq(ids) {
             return Err(NoAnswer::Malformed);
         }
@@ -213,7 +212,7 @@ impl Questioner {
     }
 }
 
-/// Asks again after 429 and 503, each time after the wait that the node asks for.
+/// Retries after 429 and 503, each time after the delay that the node specifies.
 fn patiently<T>(retries: u8, ask_once: impl Fn() -> Result<T, NoAnswer>) -> Result<T, NoAnswer> {
     let mut left = retries;
     loop {
@@ -228,7 +227,7 @@ fn patiently<T>(retries: u8, ask_once: impl Fn() -> Result<T, NoAnswer>) -> Resu
     }
 }
 
-/// A 200 with its body.
+/// Reads the whole body. Returns an error unless the status is 200.
 fn whole(
     answer: Result<Response<ureq::Body>, ureq::Error>,
     bytes_max: u64,
@@ -252,7 +251,7 @@ fn number(headers: &HeaderMap, name: &str) -> Option<u64> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
-/// The wait the node asked for. Nothing can end it earlier.
+/// Sleeps for the full duration, even if the thread is unparked earlier.
 fn wait(length: Duration) {
     let end = Instant::now() + length;
     while let Some(left) = end.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) {

@@ -1,20 +1,19 @@
-//! Server-sent events out of bytes (WHATWG HTML, "Server-sent events"): what a reader of one stream needs of it.
+//! A minimal parser for server-sent events (WHATWG HTML, "Server-sent events").
 
 use std::io::{self, BufRead, Read};
 
-/// Longest line, in bytes: the longest client id, every character of it escaped, fits twice.
+/// The line length limit. It is twice the size of the longest client id with every character escaped.
 const LINE_BYTES_MAX: u64 = 1 << 20;
 
-/// One event.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Event {
-    /// Where the stream goes on behind it; `Some("")` says that there is no such place. `None`: as before.
+    /// The token for resuming after this event. `Some("")` clears the previous token, and `None` keeps it.
     pub(super) id: Option<String>,
     pub(super) kind: String,
     pub(super) data: String,
 }
 
-/// Reads the next event; `None` at the end of the stream, where an event that is not complete counts for nothing.
+/// Reads the next event. Returns `None` at the end of the stream and discards an incomplete last event.
 pub(super) fn next_event(stream: &mut impl BufRead) -> io::Result<Option<Event>> {
     let mut event = Event::default();
     let mut begun = false;
@@ -24,7 +23,7 @@ pub(super) fn next_event(stream: &mut impl BufRead) -> io::Result<Option<Event>>
         stream.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
         let Some(b'\n') = line.pop() else {
             return match line.len() as u64 + 1 >= LINE_BYTES_MAX {
-                true => Err(io::Error::new(io::ErrorKind::InvalidData, "a line of the stream is too long")),
+                true => Err(io::Error::new(io::ErrorKind::InvalidData, "a line in the event stream is too long")),
                 false => Ok(None),
             };
         };
@@ -44,7 +43,7 @@ pub(super) fn next_event(stream: &mut impl BufRead) -> io::Result<Option<Event>>
             "event" => event.kind = value.to_owned(),
             "data" if event.data.is_empty() => event.data = value.to_owned(),
             "data" => event.data = [&event.data, value].join("\n"),
-            // A comment, or what concerns other readers.
+            // Ignore comments and other fields.
             _ => continue,
         }
         begun = true;

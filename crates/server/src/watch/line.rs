@@ -1,4 +1,4 @@
-//! What is printed of an event.
+//! Formats events for output.
 
 use super::event_source::Event;
 use crate::utc::utc;
@@ -6,7 +6,7 @@ use rollcall_terminal::output::printable;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// What is shown of an event's data.
+/// The fields of an event's data that are printed as columns.
 #[derive(Deserialize)]
 struct Shown {
     timestamp: u64,
@@ -16,13 +16,13 @@ struct Shown {
     reason: Option<String>,
 }
 
-/// An event as one JSON object.
+/// Formats an event as one JSON object.
 pub(super) fn json_line(event: &Event) -> String {
     let data = serde_json::from_str(&event.data).unwrap_or_else(|_| Value::String(event.data.clone()));
     json!({ "id": event.id, "event": event.kind, "data": data }).to_string()
 }
 
-/// An event as columns; `None` for one that concerns no client.
+/// Formats an event as columns. Returns `None` if the event is not about a client.
 pub(super) fn columns(event: &Event) -> Option<String> {
     let shown: Shown = serde_json::from_str(&event.data).ok()?;
     let state = if shown.online { "online" } else { "offline" };

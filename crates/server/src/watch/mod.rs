@@ -1,5 +1,5 @@
-//! `rollcall watch`: follows presence changes without a gap, from one node to the next. Where events were missed all the
-//! same, it says so and begins afresh.
+//! `rollcall watch`: streams presence events and fails over between nodes without losing any. If events are no longer
+//! available, it prints a gap notice and continues with new events.
 
 mod event_source;
 mod line;
@@ -16,40 +16,39 @@ use std::{
 };
 use ureq::Agent;
 
-/// A stream that says nothing for so long is dead: it would have said that it stalls, and then have ended.
+/// A stream that sends nothing for this long is dead: a live node would have sent a `stalled` event and then closed it.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// Pause before the nodes are tried again, when all of them have failed once.
+/// The initial retry delay after every node has failed once.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
-/// The same when they fail again and again.
+/// The upper limit of the retry delay, which doubles after each failed round.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Longest refusal that is read, in bytes.
 const REFUSAL_BYTES_MAX: u64 = 1 << 16;
 
-/// Prints events until it is ended.
+/// Prints events until the process is interrupted or a permanent error occurs.
 pub(crate) fn run(arguments: &WatchArguments) -> Result<(), Failure> {
     Watch::new(arguments)?.run(&mut |line| if arguments.json { output::json(line) } else { output::line(line) })
 }
 
-/// Where lines go; an error ends it all.
+/// Receives the output lines. An error stops the command.
 type Sink<'a> = dyn FnMut(String) -> Result<(), Failure> + 'a;
 
 struct Watch<'a> {
     arguments: &'a WatchArguments,
     nodes: Vec<Agent>,
     authorization: Option<String>,
-    /// Where to go on; `None` from now on.
+    /// The token to resume from. `None` requests only new events.
     from: Option<String>,
 }
 
-/// Why a stream is over.
+/// The reason why a stream ended or could not be opened.
 enum Over {
-    /// It may go on elsewhere, or here later.
+    /// The stream can resume on another node, or on this one later.
     Ended(String),
-    /// Nothing that is behind the position can be had any more.
+    /// The events after the current position are no longer available.
     Gap(String),
-    /// The node was not there, or is none.
+    /// The address is unreachable, or the server did not send a valid event stream.
     NotReached(String),
-    /// It will not work anywhere.
+    /// The node rejected the request, and any other node would too.
     Refused(Failure),
 }
 
@@ -88,7 +87,7 @@ impl<'a> Watch<'a> {
             match over {
                 Over::Refused(failure) => return Err(failure),
                 Over::Gap(why) => {
-                    // A fresh start is at once possible, here as well as elsewhere.
+                    // A stream without a token can start on any node, so reconnect to the same node immediately.
                     (self.from, reached) = (None, true);
                     sink(self.gap(&why))?;
                     continue;
@@ -105,14 +104,14 @@ impl<'a> Watch<'a> {
                 continue;
             }
             if !reached {
-                return Err(Failure::new("no node could be reached; is --url the HTTP address of one?"));
+                return Err(Failure::new("no node could be reached; check that --url is a node's HTTP address"));
             }
             let rounds = u32::try_from(failed / self.nodes.len() - 1).unwrap_or(u32::MAX);
             back_off(pause(rounds));
         }
     }
 
-    /// Follows one node's stream as far as it goes.
+    /// Reads one node's stream until it ends.
     fn follow(&mut self, place: usize, received: &mut bool, sink: &mut Sink<'_>) -> Result<Over, Failure> {
         let (agent, target) = (&self.nodes[place], self.target(&self.arguments.url[place]));
         let mut request = agent.get(target).header("Accept", "text/event-stream");
@@ -132,18 +131,18 @@ impl<'a> Watch<'a> {
         loop {
             let event = match next_event(&mut stream) {
                 Ok(Some(event)) => event,
-                Ok(None) => return Ok(Over::Ended("the stream broke off".to_owned())),
+                Ok(None) => return Ok(Over::Ended("the stream was interrupted".to_owned())),
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     return Ok(Over::NotReached(error.to_string()));
                 }
-                Err(error) => return Ok(Over::Ended(format!("the stream broke off: {error}"))),
+                Err(error) => return Ok(Over::Ended(format!("the stream was interrupted: {error}"))),
             };
             *received = true;
             if let Some(id) = &event.id {
                 self.from = Some(id.clone()).filter(|id| !id.is_empty());
             }
             match event.kind.as_str() {
-                "gap" => return Ok(Over::Gap("events are no longer kept".to_owned())),
+                "gap" => return Ok(Over::Gap("the events have expired".to_owned())),
                 "end" => {
                     let reason = serde_json::from_str::<End>(&event.data).map(|end| end.reason);
                     let reason = reason.unwrap_or_else(|_| "no reason given".to_owned());
@@ -159,7 +158,7 @@ impl<'a> Watch<'a> {
             return sink(line::json_line(event));
         }
         match event.kind.as_str() {
-            "stalled" => output::complain("the node cannot confirm that this is all there is"),
+            "stalled" => output::complain("the stream is stalled: the node cannot confirm that it has sent all events"),
             _ => return line::columns(event).map_or(Ok(()), sink),
         }
         Ok(())
@@ -168,7 +167,7 @@ impl<'a> Watch<'a> {
     fn gap(&self, why: &str) -> String {
         match self.arguments.json {
             true => serde_json::json!({ "id": null, "event": "gap", "data": { "detail": why } }).to_string(),
-            false => format!("-- gap: {why}; ask for the state afresh --"),
+            false => format!("-- gap: {why}; query the current status again --"),
         }
     }
 
@@ -181,20 +180,20 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// What a node that answered, but with no stream, means.
+/// Classifies a response whose status is not 200.
 fn refused(status: u16, body: &[u8]) -> Over {
     let said = serde_json::from_slice::<Refusal>(body);
     let detail = said.as_ref().map_or_else(|_| "is this a node's HTTP address?".to_owned(), |said| said.detail.clone());
     match (status, said.map(|said| said.code).as_deref()) {
-        (410, Ok("other_history")) => Over::Gap("the position belongs to another history of the cluster".to_owned()),
-        (410, Ok(_)) => Over::Gap("events are no longer kept".to_owned()),
+        (410, Ok("other_history")) => Over::Gap("the token belongs to a different history of the cluster".to_owned()),
+        (410, Ok(_)) => Over::Gap("the events have expired".to_owned()),
         (429 | 500..=599, _) => Over::Ended(format!("{status}: {detail}")),
         _ => Over::Refused(Failure::new(format!("{status}: {detail}"))),
     }
 }
 
-/// Waits before the nodes are asked anew.
-#[allow(clippy::disallowed_methods, reason = "no condition to await: nobody tells when a node can be reached again")]
+/// Sleeps before the nodes are tried again.
+#[allow(clippy::disallowed_methods, reason = "no condition to await: nothing signals that a node is reachable again")]
 fn back_off(pause: Duration) {
     thread::sleep(pause);
 }
@@ -272,7 +271,7 @@ mod tests {
         let (two, at_two) = node(vec![second, problem(403, "not_authorized")]);
         let (lines, failure) = watch(&["--prefix", "x/y", "--url", &one, "--url", &two]);
         let shown = |id: &str| format!("1970-01-01T00:00:00.000Z  {id:<24}  online   n1");
-        let gap = "-- gap: events are no longer kept; ask for the state afresh --".to_owned();
+        let gap = "-- gap: the events have expired; query the current status again --".to_owned();
         assert_eq!(lines, [shown("a"), shown("b"), shown("c"), gap, shown("d")]);
         assert_eq!(failure.sentences(), ["403: because"]);
         let asked = |from: &str| format!("GET /presence/events?prefix=x%2Fy{from} HTTP/1.1");

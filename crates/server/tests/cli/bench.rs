@@ -37,7 +37,7 @@ fn bench_status_measures_any_url_and_reports_json() {
 
     let refused = run(&["bench", "status", "--url", "https://127.0.0.1:1", "--duration-s", "1"]);
     assert_eq!(refused.status.code(), Some(1));
-    assert!(complaint(&refused).contains("only http is spoken here"), "{refused:?}");
+    assert!(complaint(&refused).contains("only http is supported"), "{refused:?}");
 }
 
 #[test]

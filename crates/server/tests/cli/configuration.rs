@@ -19,7 +19,7 @@ fn a_configuration_is_checked_with_all_that_is_wrong() {
     assert_eq!(bad.status.code(), Some(1));
     assert_eq!(out(&bad), "");
     assert!(complaint(&bad).contains("did you mean cluster.lease_ms?"), "{bad:?}");
-    assert!(complaint(&bad).contains("cluster.name must be a text"), "{bad:?}");
+    assert!(complaint(&bad).contains("cluster.name must be a quoted string"), "{bad:?}");
 
     fs::write(&file, "[cluster]\nreplicas = 2\n").unwrap();
     let odd = run(&["config", "check", path]);
@@ -36,10 +36,10 @@ fn a_configuration_is_checked_with_all_that_is_wrong() {
     assert_eq!(silent.status.code(), Some(1));
     let said: serde_json::Value = serde_json::from_slice(&silent.stdout).unwrap();
     assert_eq!((&said["valid"], &said["file"]), (&false.into(), &path.into()));
-    assert!(said["errors"][0].as_str().unwrap().contains("\"wran\" names no level"), "{said}");
+    assert!(said["errors"][0].as_str().unwrap().contains("\"wran\" has no valid level"), "{said}");
     assert!(complaint(&silent).contains("telemetry.log_level"), "{silent:?}");
     let server = run(&["server", "--config", path]);
-    assert!(server.status.code() == Some(1) && complaint(&server).contains("names no level"), "{server:?}");
+    assert!(server.status.code() == Some(1) && complaint(&server).contains("has no valid level"), "{server:?}");
 
     assert_eq!(run(&["config", "check", "/nowhere.toml"]).status.code(), Some(1));
     let server = run(&["server", "--config", "/nowhere.toml"]);
@@ -63,7 +63,7 @@ fn what_a_server_would_refuse_in_other_files_is_found_by_the_check() {
     for cause in ["listeners.tls: ", "[cluster.tls]"] {
         let said = complaint(&checked);
         assert!(
-            said.lines().any(|line| line.contains(cause) && line.contains("no certificate in it")),
+            said.lines().any(|line| line.contains(cause) && line.contains("the file contains no certificate")),
             "{cause}: {said}"
         );
     }

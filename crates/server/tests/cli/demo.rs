@@ -104,7 +104,7 @@ fn the_demo_shows_what_it_promises_although_its_favourite_port_is_taken() {
     // Whoever else has it, nobody can use it now.
     let _taken = TcpListener::bind("127.0.0.1:8080");
     let mut demo = Demo::start(&["--once"]);
-    let lines = demo.lines_until("All of it held.");
+    let lines = demo.lines_until("All checks passed.");
     assert!(demo.child.wait().unwrap().success());
 
     let pids = pids(&lines);

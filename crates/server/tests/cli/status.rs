@@ -35,7 +35,7 @@ fn status_says_who_has_no_answer_and_ends_with_1() {
     let account = ["--url", &url, "--user", "user0", "--password", "secret0"];
     let asked = run(&[&["status", "on1", "never", "--json", "--retries", "1"][..], &account].concat());
     assert_eq!(asked.status.code(), Some(1));
-    assert!(complaint(&asked).contains("one client has no answer"), "{asked:?}");
+    assert!(complaint(&asked).contains("the status of one client is unknown"), "{asked:?}");
     let lines: Vec<serde_json::Value> = out(&asked).lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(lines[0]["client_id"], "on1");
     assert_eq!((&lines[0]["online"], &lines[0]["epoch"], &lines[0]["index"]), (&true.into(), &7.into(), &42.into()));
@@ -96,7 +96,7 @@ fn one_without_an_answer_keeps_no_other_from_it() {
     let ids = ids().take(50).chain(["never".to_owned()]);
     let asked = ask(&url, ids, &["--json", "--retries", "0"]);
     assert_eq!(asked.status.code(), Some(1));
-    assert!(complaint(&asked).contains("one client has no answer"), "{asked:?}");
+    assert!(complaint(&asked).contains("the status of one client is unknown"), "{asked:?}");
     let text = out(&asked);
     let answers: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(answers.len(), 53);

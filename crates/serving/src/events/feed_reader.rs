@@ -1,5 +1,6 @@
-//! What this node does with the partitions' feeds: hang up on displaced and kicked epochs of its own, note later claims at
-//! its sessions, and deliver due wills to its subscribers; and report how far there are events (`feeds.rs`).
+//! Applies the partitions' feeds to this node: closes local connections that were taken over or kicked, reports newer
+//! claims to local sessions, and delivers due wills to local subscribers. It also reports its read position to
+//! `feeds.rs`.
 
 use crate::events::{feeds::EventFeeds, portion::has_fired};
 use parking_lot::Mutex;
@@ -11,15 +12,16 @@ use rollcall_types::{DisconnectReason, FeedPosition, GroupId, NodeId, PartitionI
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::Notify;
 
-/// Reads the feeds for one node.
+/// Handles the feed entries of all partitions on this node.
 pub(crate) struct FeedReader {
     pub(crate) me: NodeId,
     pub(crate) broker: Arc<Broker>,
     pub(crate) groups: Arc<Groups>,
-    /// Asked for when entries were lost to this reader: sockets and claims must be compared afresh.
+    /// Notified after a gap in a feed, to trigger a reconciliation of sockets and claims.
     pub(crate) reconcile: Arc<Notify>,
     pub(crate) events: Arc<EventFeeds>,
-    /// Of each partition a will that was the last entry of what was read.
+    /// Per partition, a will that was the last entry of a batch. It is held until the next entry shows which node must
+    /// publish it.
     pub(crate) held_wills: Mutex<BTreeMap<PartitionId, Arc<FeedEntry>>>,
 }
 
@@ -31,7 +33,7 @@ impl FeedReader {
         }
     }
 
-    /// A will is due. Where a claim has displaced its connection, it is for the node of that claim to publish.
+    /// Delivers a due will. If a new claim of the same client triggered it, only that claim's node publishes it.
     fn will_due(&self, partition: PartitionId, entry: &FeedEntry, next: Option<&Arc<FeedEntry>>) {
         let Transition::WillDue(will) = &entry.transition else { return };
         let Some(message) = self.broker.wills.authorized_will(&entry.client_id, will).map(Arc::new) else {
@@ -40,14 +42,15 @@ impl FeedReader {
             }
             return;
         };
-        // Releases that do not read this version leave it to everybody.
+        // While the cluster writes an older format version, every node delivers the will to its own subscribers.
         let next = next.filter(|_| self.groups.writes(LIVENESS_FORMAT_VERSION));
         match next.filter(|next| has_fired(next, entry)).map(|claim| claim.owner.node) {
             Some(node) if node == self.me => self.broker.wills.will_of_displaced(&entry.client_id, message),
             Some(_) => {}
             None => {
                 self.broker.wills.note_due_will(partition, entry, &message);
-                // The leader keeps it for all; a will due while leadership changes may not be retained.
+                // Only the partition leader stores a retained will. A will that is due during a leader change may not
+                // be retained.
                 let leader = self.groups.handle(GroupId::partition(partition)).is_some_and(|own| own.is_leader());
                 self.broker.wills.will_due(&entry.client_id, &message, leader);
                 if leader && Mutant::WillFiredByLeaderToo.is_on() {
@@ -75,7 +78,7 @@ impl FeedSink for FeedReader {
                 }
                 Transition::WillDue(_) => match entries.get(place + 1) {
                     Some(next) => self.will_due(partition, entry, Some(next)),
-                    // What comes next says whose it is to publish.
+                    // The next entry determines which node publishes the will.
                     None => drop(self.held_wills.lock().insert(partition, Arc::clone(entry))),
                 },
                 Transition::Connected => self.broker.claims.observe_claim(partition, entry),
@@ -88,7 +91,7 @@ impl FeedSink for FeedReader {
     }
 
     fn gap(&self, partition: PartitionId, until: FeedPosition) {
-        tracing::warn!(%partition, "a part of the feed was missed, comparing sockets and claims afresh");
+        tracing::warn!(%partition, "missed part of the feed; reconciling sockets and claims");
         self.reconcile.notify_one();
         self.events.reached(partition, until);
     }
@@ -98,7 +101,7 @@ impl FeedSink for FeedReader {
     }
 
     fn through(&self, partition: PartitionId, position: FeedPosition) {
-        // Nothing more comes of its entry of the log.
+        // Once the feed is past the held will's log entry, no claim from that entry can follow.
         let is_over = self.held_wills.lock().get(&partition).is_some_and(|held| position > held.position);
         if is_over {
             self.deliver_held_will(partition, None);

@@ -1,8 +1,7 @@
-//! Client events for this node's subscribers: every partition's feed, read from a cursor of its own for as long as somebody
-//! here wants events, so that a leader's change neither leaves an entry out nor delivers one twice.
+//! Delivers client events to this node's subscribers. While any local subscriber wants events, each partition's feed is
+//! read with a separate cursor, so a leader change neither skips nor duplicates an entry.
 //!
-//! What does not belong here: who follows feeds anyway (`feed_reader.rs`, which also says how far there is something to
-//! read), what an event looks like (`contracts`), and the way to a subscriber's queue (`broker`).
+//! The feed follower (`feed_reader.rs`) always runs and reports how far each feed can be read.
 
 use crate::events::progress::EventMarks;
 use rollcall_broker::Broker;
@@ -18,60 +17,61 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The cursor of a partition lay before what its feed keeps.
+/// Counts reads whose cursor was older than the oldest entry that the feed retains.
 pub(crate) const MISSED: &str = "rollcall_event_feed_gaps_total";
-/// How long a node that has just started waits for the followers of all feeds before it serves clients.
+/// How long a starting node waits for all feed followers to start before it serves clients.
 const BEGIN_WITHIN: Duration = Duration::from_secs(5);
-/// Pause before a feed that nobody could read is tried again.
+/// Delay before a failed feed read is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(15);
-/// How long one feed may stand still for slow subscribers, at once and on top of [`WAITING_SHARE`].
+/// The maximum saved-up time for which one feed may stall for slow subscribers; see also [`WAITING_SHARE`].
 const PATIENCE_MAX: Duration = Duration::from_secs(10);
-/// The part of all time, one in so many, that it may stand still in the long run.
+/// The stall budget refills by the elapsed time divided by this value, which limits stalls in the long run.
 const WAITING_SHARE: u32 = 2;
 
-/// The feeds of all partitions, as events.
+/// Turns the feeds of all partitions into client events.
 pub(crate) struct EventFeeds {
     broker: Arc<Broker>,
     groups: Arc<Groups>,
-    /// How far the follower of each feed has come; `None` before it began.
+    /// The range that each feed's follower has read; `None` before the follower starts.
     followed: BTreeMap<PartitionId, watch::Sender<Option<Followed>>>,
-    /// How far events were delivered, for sessions that move.
+    /// Delivery progress, which session handovers wait on.
     pub(crate) marks: Arc<EventMarks>,
 }
 
 /// The range that a feed's follower has read.
 #[derive(Clone, Copy)]
 struct Followed {
-    /// What comes behind this place.
+    /// The start position (exclusive).
     from: FeedPosition,
-    /// Up to here.
+    /// The last position read (inclusive).
     reached: FeedPosition,
 }
 
-/// How far the follower of one feed has come, for another reader.
+/// Lets another reader observe the progress of one feed's follower.
 #[derive(Clone)]
 pub(crate) struct FeedWatch {
     pub(crate) partition: PartitionId,
-    /// Where the follower stood when the watch was made, if it had begun.
+    /// The follower's position when this watch was created; `None` if it had not started.
     start: Option<FeedPosition>,
     followed: watch::Receiver<Option<Followed>>,
 }
 
 impl FeedWatch {
-    /// Where the follower stood when the watch was made, or else where it begins. `None` when the node stops.
+    /// Returns the follower's position when this watch was created, or else waits for its start position. Returns
+    /// `None` if the node stops.
     pub(crate) async fn start(&mut self) -> Option<FeedPosition> {
         let followed = (*self.followed.wait_for(Option::is_some).await.ok()?)?;
         Some(self.start.unwrap_or(followed.from))
     }
 
-    /// Waits until the follower is beyond the cursor. `None` when the node stops.
+    /// Waits until the follower is past the cursor. Returns `None` if the node stops.
     pub(crate) async fn passed(&mut self, cursor: FeedPosition) -> Option<()> {
         self.followed.wait_for(|now| now.is_some_and(|now| now.reached > cursor)).await.ok().map(drop)
     }
 }
 
-/// How long a feed may still stand still for subscribers that are slow. It fills up again with time, so that one who never
-/// keeps up cannot hold up the others for long.
+/// The remaining time for which a feed may stall for slow subscribers. The budget refills over time, so a subscriber
+/// that never keeps up cannot delay the others for long.
 pub(crate) struct Patience {
     left: Duration,
     seen: Instant,
@@ -82,7 +82,7 @@ impl Patience {
         Patience { left: PATIENCE_MAX, seen: now }
     }
 
-    /// What is left now.
+    /// Refills the budget and returns the remaining time.
     pub(crate) fn at(&mut self, now: Instant) -> Duration {
         let gained = now.saturating_duration_since(self.seen) / WAITING_SHARE;
         self.left = (self.left + gained).min(PATIENCE_MAX);
@@ -90,7 +90,7 @@ impl Patience {
         self.left
     }
 
-    /// It stood still for so long, until now.
+    /// Deducts a stall of length `waited` that ended at `now`.
     pub(crate) fn used(&mut self, waited: Duration, now: Instant) {
         self.left = self.left.saturating_sub(waited);
         self.seen = now;
@@ -110,14 +110,14 @@ impl EventFeeds {
         EventFeeds { broker, groups, followed, marks }
     }
 
-    /// The follower of this feed has come so far. Never blocks.
+    /// Records that this feed's follower has read up to `position`. Never blocks.
     pub(crate) fn reached(&self, partition: PartitionId, position: FeedPosition) {
-        // First, so that nobody can pass over what is not noted.
+        // Record the position first, so that delivery cannot skip past a position that is not recorded yet.
         self.marks.reached(partition, position);
         let Some(followed) = self.followed.get(&partition) else { return };
         let from = followed.borrow().map(|followed| followed.from);
         if from.is_none() && self.is_wanted() {
-            // Nobody could be asked for this feed when the first clients were let in.
+            // This feed was unavailable when the first clients subscribed, so they may have missed events.
             self.broker.events.events_missing(MissingEvents { partition, from: None, to: position });
         }
         followed.send_replace(Some(Followed { from: from.unwrap_or(position), reached: position }));
@@ -129,8 +129,8 @@ impl EventFeeds {
         Some(FeedWatch { partition, start, followed })
     }
 
-    /// Waits until the followers of all feeds have begun: whoever subscribes then gets what is committed afterwards. A feed
-    /// that nobody can be asked for is not waited for long, and its subscribers are notified that something is missing.
+    /// Waits until all feed followers have started, so that a new subscriber receives every event committed after it
+    /// subscribes. Gives up after a timeout; subscribers of an unavailable feed are notified of the gap later.
     pub(crate) async fn began(&self) {
         let all = async {
             for followed in self.followed.values() {
@@ -138,11 +138,11 @@ impl EventFeeds {
             }
         };
         if timeout(BEGIN_WITHIN, all).await.is_err() {
-            tracing::warn!("clients are served before every feed of events can be read");
+            tracing::warn!("some event feeds are not readable yet; serving clients anyway");
         }
     }
 
-    /// Delivers events until stopped. Somebody must own it.
+    /// Delivers events until `stop` is cancelled. The caller must run this in a task that it owns.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut partitions = JoinSet::new();
         for (partition, followed) in &self.followed {
@@ -152,17 +152,18 @@ impl EventFeeds {
         partitions.shutdown().await;
     }
 
-    /// One partition's entries, in the order of its log, each once.
+    /// Delivers one partition's entries in log order, each exactly once.
     async fn follow(self: Arc<Self>, partition: PartitionId, mut followed: watch::Receiver<Option<Followed>>) {
         let mut read = None;
         let mut patience = Patience::new(Instant::now());
         loop {
-            // Looked at before anybody is asked for: whoever subscribes after this misses nothing that comes after it.
+            // Read the position before checking for subscribers, so that a client that subscribes after the check
+            // misses no later entry.
             let latest = *followed.borrow_and_update();
             if let Some(Followed { from, reached }) = latest {
                 let mut cursor = read.unwrap_or(from);
                 if !self.is_wanted() {
-                    // Never back: what was read ahead of that follower was delivered.
+                    // Never move the cursor back: entries read ahead of the follower were already delivered.
                     cursor = cursor.max(reached);
                 }
                 self.marks.delivered(partition, cursor);
@@ -182,7 +183,7 @@ impl EventFeeds {
         [EventKind::Connected, EventKind::Disconnected].iter().any(|kind| self.broker.events.wants_event(kind.topic()))
     }
 
-    /// Delivers the next entries; the cursor behind them.
+    /// Delivers the next batch of entries and returns the new cursor.
     async fn read_on(&self, partition: PartitionId, from: FeedPosition, patience: &mut Patience) -> FeedPosition {
         let Some(FeedRead { entries, gap, last }) = read_feed(&self.groups, partition, from).await else {
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -190,7 +191,7 @@ impl EventFeeds {
         };
         if gap {
             metrics::counter!(MISSED).increment(1);
-            tracing::warn!(%partition, "events are no longer kept; their subscribers are told so");
+            tracing::warn!(%partition, "events expired before they were read; notifying subscribers of the gap");
             self.broker.events.events_missing(MissingEvents { partition, from: Some(from), to: last });
             return last;
         }
@@ -213,7 +214,8 @@ impl EventFeeds {
         let Some(eased) = self.broker.events.deliver_event(topic, &entry.client_id, event.to_json()) else { return };
         let began = Instant::now();
         let most = patience.at(began);
-        // Whoever is not waited for any more loses what its queue has no room for, and can detect that by prev_epoch.
+        // When the budget is exhausted, a subscriber with a full queue loses events. It can detect that through
+        // `prev_epoch`.
         if !most.is_zero() {
             let _ = timeout(most, eased).await;
             let now = Instant::now();

@@ -1,4 +1,4 @@
-//! Runs a taker of every feed for each inbox group that this node leads, for one term at a time.
+//! Runs one feed ingester for each inbox group that this node leads, and restarts it when the Raft term changes.
 
 use crate::events::{feeds::EventFeeds, taker::Taker};
 use futures_util::future::join_all;
@@ -9,10 +9,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// How often it is looked up which groups this node leads.
+/// How often the node checks which inbox groups it leads.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Takes wills and events into inboxes until stopped.
+/// Ingests wills and client events into the inbox groups until `stop` is cancelled.
 pub(crate) async fn take_feeds(
     replication: Arc<Replication>,
     broker: Arc<Broker>,

@@ -1,4 +1,4 @@
-//! What this node does with the partitions' feeds.
+//! Consumers of the partitions' feeds: takeovers, wills and client events.
 
 pub(crate) mod feed_reader;
 pub(crate) mod feeds;

@@ -1,26 +1,25 @@
-//! Which entries of a feed go into one take of an inbox group, and which of them concern it.
+//! Selects the feed entries for one ingest proposal of an inbox group.
 
 use rollcall_presence::{ConnectionFacts, FeedEntry, Transition};
 use rollcall_raft::FeedRead;
 use rollcall_types::{FeedPosition, Message, QoS};
 use std::sync::Arc;
 
-/// Most entries of one take.
 pub(crate) const PORTION_ENTRIES_MAX: usize = 256;
-/// A take ends with the entry that brings it to so many bytes.
+/// A batch ends with the entry that brings it to this size.
 const PORTION_BYTES_MAX: usize = 256 * 1024;
 
-/// The first entries of a read.
+/// The leading entries of a feed read that fit into one proposal.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Portion<'a> {
-    /// Without the wills that reach their subscribers in another way.
+    /// Excludes QoS 0 wills and wills that the node of a new claim publishes.
     pub(crate) entries: Vec<&'a FeedEntry>,
-    /// Where to read on.
+    /// The cursor for the next read.
     pub(crate) through: FeedPosition,
 }
 
 impl<'a> Portion<'a> {
-    /// Of what was read behind `cursor`.
+    /// Builds a batch from the entries that were read after `cursor`.
     pub(crate) fn of(read: &'a FeedRead, cursor: FeedPosition) -> Self {
         let mut portion = Portion { entries: Vec::new(), through: cursor };
         let mut bytes = 0;
@@ -29,7 +28,7 @@ impl<'a> Portion<'a> {
                 return portion;
             }
             match &entry.transition {
-                // What comes next says whose it is to publish, and the read ends before that.
+                // The next entry determines which node publishes the will, and this read does not include it.
                 Transition::WillDue(_) if entry.position == read.last => return portion,
                 Transition::WillDue(will) => {
                     let next = read.entries.get(place + 1).map(Arc::as_ref);
@@ -47,7 +46,8 @@ impl<'a> Portion<'a> {
     }
 }
 
-/// Whether the entry behind a will is a claim that made it due. Then the claim's node publishes it, as any message.
+/// Returns true if `next` is the claim that triggered the will. That claim's node then publishes the will as an
+/// ordinary message.
 pub(crate) fn has_fired(next: &FeedEntry, will: &FeedEntry) -> bool {
     next.transition == Transition::Connected
         && next.client_id == will.client_id
@@ -56,7 +56,7 @@ pub(crate) fn has_fired(next: &FeedEntry, will: &FeedEntry) -> bool {
 
 fn will_bytes(Message { topic, payload, properties, .. }: &Message) -> usize {
     let texts = [&properties.content_type, &properties.response_topic].into_iter().flatten().map(String::len);
-    // An empty pair takes room, too.
+    // Add 2 so that an empty pair also counts.
     let user = properties.user.iter().map(|(name, value)| name.len() + value.len() + 2);
     let data = properties.correlation_data.as_ref().map_or(0, Vec::len);
     topic.len() + payload.len() + data + texts.chain(user).sum::<usize>()

@@ -7,23 +7,22 @@ use rollcall_types::{FeedPosition, PartitionId};
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
 
-/// How far the client events of each partition are delivered on this node.
+/// Tracks, per partition, how far this node has delivered client events.
 #[derive(Default)]
 pub struct EventMarks {
     partitions: Mutex<BTreeMap<PartitionId, Mark>>,
     moved: Notify,
 }
 
-/// One partition.
 #[derive(Clone, Copy, Default)]
 struct Mark {
-    /// Delivery may skip to here while nobody subscribes to events.
+    /// The last position that the follower has read. Delivery may skip to here while there are no event subscribers.
     reached: FeedPosition,
-    /// There is nothing up to here that was not reached.
+    /// The feed has no entries after `reached` up to this position.
     through: FeedPosition,
-    /// Events up to here may be on their way to those who were subscribed at that time.
+    /// Events up to this position may be in flight to the clients that were subscribed at the time.
     begun: FeedPosition,
-    /// Events up to here are in the queues of the subscribers.
+    /// Events up to this position are in the subscribers' queues.
     delivered: FeedPosition,
 }
 
@@ -34,22 +33,22 @@ impl Mark {
 }
 
 impl EventMarks {
-    /// The follower of the feed has found events up to this place.
+    /// Records that the follower has read entries up to this position.
     pub(crate) fn reached(&self, partition: PartitionId, at: FeedPosition) {
         self.note(partition, |mark| &mut mark.reached, at);
     }
 
-    /// The follower of the feed knows all there is up to this place.
+    /// Records that the follower has seen every entry up to this position.
     pub(crate) fn through(&self, partition: PartitionId, at: FeedPosition) {
         self.note(partition, |mark| &mut mark.through, at);
     }
 
-    /// Events up to this place are delivered next.
+    /// Records that the delivery of events up to this position is starting.
     pub(crate) fn begun(&self, partition: PartitionId, at: FeedPosition) {
         self.note(partition, |mark| &mut mark.begun, at);
     }
 
-    /// Events up to this place were delivered, or nobody wanted them.
+    /// Records that events up to this position were delivered or had no subscribers.
     pub(crate) fn delivered(&self, partition: PartitionId, at: FeedPosition) {
         self.note(partition, |mark| &mut mark.delivered, at);
     }
@@ -79,7 +78,7 @@ impl EventProgress for EventMarks {
         loop {
             let moved = self.moved.notified();
             tokio::pin!(moved);
-            // From here on nothing is missed.
+            // Register for the notification before checking, so that no update is missed.
             moved.as_mut().enable();
             if self.is_delivered(until) {
                 return;

@@ -1,7 +1,7 @@
-//! The leader of an inbox group takes wills and client events from the feeds. One log entry holds the messages and moves
-//! the bookmark, so each enters an inbox once, whoever leads.
+//! Ingests wills and client events from the feeds into an inbox group that this node leads. One log entry both stores
+//! the messages and advances the feed offset, so each message enters an inbox exactly once across leader changes.
 //!
-//! Entries that nobody wants are passed over at once, in memory: a later subscriber must not get them.
+//! Entries without subscribers are skipped immediately, in memory, so that a later subscriber does not receive them.
 
 use crate::events::{
     feeds::{FeedWatch, MISSED, Patience},
@@ -19,16 +19,15 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-/// How long the bookmark may stay before entries that were passed over. The next leader judges those again.
+/// How long the committed offset may lag behind skipped entries. A new leader evaluates those entries again.
 const BOOKMARK_WITHIN: Duration = Duration::from_secs(1);
-/// Pause before a feed or a group that gave no answer is tried again.
+/// Delay before a failed feed read or group request is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
-/// Pause between two looks at a pressed inbox.
 const PRESSED_PAUSE: Duration = Duration::from_millis(5);
-/// Most takes with messages that are under way to a group. Together they fit in an inbox that is not pressed.
+/// The maximum number of in-flight proposals with messages per group. Together they fit into an uncongested inbox.
 const TAKES_MAX: usize = 4;
 
-/// One inbox group in one term of this node.
+/// Ingests the feeds into one inbox group during one Raft term in which this node leads it.
 pub(crate) struct Taker {
     replication: Arc<Replication>,
     broker: Arc<Broker>,
@@ -37,7 +36,7 @@ pub(crate) struct Taker {
     under_way: Semaphore,
 }
 
-/// Which subscriptions of the group want one kind of events.
+/// Whether the group has non-shared (`plain`) and shared subscriptions for one kind of event.
 #[derive(Clone, Copy)]
 struct Interest {
     plain: bool,
@@ -49,7 +48,7 @@ impl Taker {
         Taker { replication, broker, group, term, under_way: Semaphore::new(TAKES_MAX) }
     }
 
-    /// Takes from one feed for as long as it is polled.
+    /// Ingests one feed until the future is dropped.
     pub(crate) async fn follow(self: Arc<Self>, mut feed: FeedWatch) {
         let mut patience = Patience::new(Instant::now());
         loop {
@@ -58,7 +57,7 @@ impl Taker {
         }
     }
 
-    /// Returns when it is no longer sure where the bookmark stands.
+    /// Ingests from the group's committed offset. Returns when an error leaves that offset uncertain.
     async fn follow_from_bookmark(&self, feed: &mut FeedWatch, patience: &mut Patience) -> Option<Infallible> {
         let partition = feed.partition;
         let mut bookmark = self.bookmark(feed).await?;
@@ -82,7 +81,8 @@ impl Taker {
                 take.source = Source::Feed { partition, after: Some(bookmark), through };
             }
             if !take.messages.is_empty() {
-                // The turn counts as waiting, or the patience of many feeds would add up.
+                // Waiting for a permit counts against the stall budget; otherwise the budgets of many feeds would add
+                // up.
                 let began = Instant::now();
                 let _turn = self.under_way.acquire().await.ok()?;
                 self.await_room(&take, began, patience).await;
@@ -96,8 +96,8 @@ impl Taker {
         }
     }
 
-    /// The group's bookmark, which is set where there is none. The question is linearizable, so from here on the state
-    /// has the subscriptions that earlier leaders acknowledged.
+    /// Returns the group's offset for this feed, and initializes it if there is none. The query is linearizable, so
+    /// afterwards the local state contains all subscriptions that earlier leaders acknowledged.
     async fn bookmark(&self, feed: &mut FeedWatch) -> Option<FeedPosition> {
         let (_, answer) = self.replication.inboxes().query(self.group, Query::Bookmark(feed.partition)).await.ok()?;
         if let Answer::Bookmark(Some(bookmark)) = answer {
@@ -108,7 +108,7 @@ impl Taker {
         Some(first)
     }
 
-    /// Fills the take from the entries behind the cursor. Returns the read, and how far it was used.
+    /// Fills the proposal from the entries after the cursor. Returns the read and the last position consumed.
     async fn read_on(
         &self,
         partition: PartitionId,
@@ -116,7 +116,7 @@ impl Taker {
         take: &mut Take,
     ) -> Option<(FeedRead, FeedPosition)> {
         let read = match self.replication.feeds().at_hand(partition, cursor, PORTION_ENTRIES_MAX) {
-            // A will at the very end of what the follower has received cannot be judged from there.
+            // A will that is the last cached entry needs the entry after it, so the cache cannot be used for it.
             Some(read) if read.entries.first().is_none_or(|first| first.position < read.last) => read,
             _ => read_feed(self.replication.groups(), partition, cursor).await?,
         };
@@ -130,7 +130,7 @@ impl Taker {
                 }));
             }
             metrics::counter!(MISSED).increment(1);
-            tracing::warn!(%partition, group = self.group.0, "wills and events for inboxes are no longer kept");
+            tracing::warn!(%partition, group = self.group.0, "wills and events expired before they were ingested into the inbox group");
         } else {
             self.fill(take, partition, entries).await?;
         }
@@ -183,7 +183,8 @@ impl Taker {
         (plain || !to.shared.is_empty()).then(|| rollcall_broker::Events::event_to_take(topic, event.to_json(), to))
     }
 
-    /// Waits for connected subscribers that are slow, as the feeds do for those without an inbox.
+    /// Waits, within the stall budget, while inboxes of slow connected subscribers are congested. `feeds.rs` does the
+    /// same for subscribers without an inbox.
     async fn await_room(&self, take: &Take, began: Instant, patience: &mut Patience) {
         let mut topics: Vec<&str> = take.messages.iter().map(|publish| publish.message.topic.as_str()).collect();
         topics.sort_unstable();
@@ -197,9 +198,9 @@ impl Taker {
         patience.used(began.elapsed(), Instant::now());
     }
 
-    /// `None` unless the bookmark stands at `through` now.
+    /// Proposes the batch. Returns `None` unless the group's offset is `through` afterwards.
     async fn propose(&self, take: Take, through: FeedPosition) -> Option<()> {
-        // What was passed over in this term may be wanted by a subscription of a later one.
+        // Propose only in the original term: a subscription from a later term may need the entries skipped in this one.
         let handle = self.replication.groups().handle(GroupId::inboxes(self.group))?;
         handle.leading_term().filter(|term| *term == self.term)?;
         let outcome = self.replication.inboxes().housekeep(self.group, Housekeeping::Take(Box::new(take))).await;
@@ -208,7 +209,7 @@ impl Taker {
         (bookmark == Some(through)).then_some(())
     }
 
-    /// `None` when this node does not lead the group.
+    /// Runs a closure on the group's state. Returns `None` if this node does not lead the group.
     fn look<T>(&self, mut look: impl FnMut(&InboxState, ClusterTime) -> T) -> Option<T> {
         let mut seen = None;
         self.replication.inboxes().look_if_leader(self.group, &mut |state, now| seen = Some(look(state, now)));
@@ -229,15 +230,16 @@ fn empty_take(partition: PartitionId, after: Option<FeedPosition>, through: Feed
     }
 }
 
-/// Whether this is a claim that begins a session while an inbox has the one before. An inbox whose session has expired
-/// needs no such word.
+/// Returns true if the entry is a claim that starts a new session while an inbox still holds the client's previous
+/// session. An inbox whose session has expired needs no such notification.
 fn ends_inbox(state: &InboxState, entry: &FeedEntry) -> bool {
     let (Transition::Connected, Some(facts)) = (&entry.transition, &entry.facts) else { return false };
     let is_of_another = || match state.answer(&Query::Session(entry.client_id.clone()), state.time()) {
         Answer::Sessions(found) => found.iter().any(|session| *session.username != *facts.username()),
         _ => false,
     };
-    // A connection with an expiry attaches, which ends another account's session without the costly look.
+    // Skip the costly username lookup if the connection has a session expiry: it attaches to the inbox, which already
+    // ends another user's session.
     state.epoch_of(&entry.client_id).is_some_and(|attached| attached < entry.epoch)
         && (facts.clean_start() || facts.prev_epoch().is_none() || (facts.session_expiry_s() == 0 && is_of_another()))
 }

@@ -1,22 +1,22 @@
-//! Topic aliases of one connection, both ways (MQTT 5.0, 3.3.2.3.4). They end with it.
+//! Incoming and outgoing topic aliases (MQTT 5.0, 3.3.2.3.4). Aliases are valid for one connection only.
 
 use crate::{Fault, OutgoingAlias};
 use rollcall_types::Message;
 use std::{collections::BTreeMap, num::NonZeroU16, sync::Arc};
 
-/// Most aliases used towards one client, whatever it allows: the memory they may take.
+/// Maximum number of outgoing aliases per client, even if the client allows more. This bounds their memory use.
 const OUTGOING_MAX: u16 = 16;
 
-/// What the client's aliases stand for.
+/// Maps the client's aliases to topic names.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IncomingAliases(BTreeMap<u16, Arc<str>>);
 
 impl IncomingAliases {
-    /// Puts the topic in, if only the alias was sent, and remembers it otherwise. `most` is the maximum announced to the
-    /// client, and bounds what is remembered.
+    /// Fills in the topic if the client sent only an alias, and otherwise stores the mapping. `most` is the Topic Alias
+    /// Maximum announced to the client, which bounds the size of the map.
     pub(crate) fn resolve(&mut self, alias: Option<u16>, message: &mut Message, most: u16) -> Result<(), Fault> {
         let Some(alias) = alias else {
-            // MQTT 5.0, 3.3.2.1: a topic of no length needs an alias.
+            // MQTT 5.0, 3.3.2.1: an empty topic requires an alias.
             return if message.topic.is_empty() { Err(Fault::ProtocolError) } else { Ok(()) };
         };
         if alias == 0 || alias > most {
@@ -32,7 +32,7 @@ impl IncomingAliases {
     }
 }
 
-/// The aliases used towards the client: the first topics get one, and keep it.
+/// The aliases used in packets to the client. The first topics sent get an alias, and aliases are never reassigned.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OutgoingAliases {
     most: u16,
@@ -60,7 +60,7 @@ impl OutgoingAliases {
         Some(OutgoingAlias { alias, is_new })
     }
 
-    /// The packet that would have announced the alias was not sent. It is the last one given.
+    /// Undoes the latest alias assignment, because the packet that would have announced the alias was not sent.
     pub(crate) fn not_sent(&mut self, alias: OutgoingAlias) {
         if alias.is_new && usize::from(alias.alias.get()) == self.known.len() {
             self.known.pop();

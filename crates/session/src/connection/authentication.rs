@@ -1,20 +1,18 @@
-//! Enhanced authentication (MQTT 5.0, 4.12): the exchange of AUTH packets before CONNACK, and again on an open
-//! connection. What a method's data mean, and whose account they prove, belongs to the authenticators behind the shell.
+//! Enhanced authentication (MQTT 5.0, 4.12): the exchange of AUTH packets before CONNACK, and re-authentication on an
+//! open connection. The caller's authenticators interpret the data and identify the user.
 
 use crate::{Cause, ConnAck, ConnectRefusal, ConnectRequest, Connection, Effect, Fault, Order, Outgoing};
 use rollcall_types::{BootTime, ClientId};
 
-/// AUTH packets of the client in one exchange; more end the connection.
+/// Maximum number of AUTH packets from the client in one exchange. More close the connection.
 const ROUNDS_MAX: u8 = 16;
 
-/// AUTH, from either side.
+/// An AUTH packet from the client or the server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Auth {
-    /// What it is for.
     pub purpose: AuthPurpose,
-    /// Authentication method; empty where a client sent none.
+    /// Authentication method; empty if the client sent none.
     pub method: String,
-    /// Authentication data.
     pub data: Vec<u8>,
 }
 
@@ -22,41 +20,39 @@ pub struct Auth {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum AuthPurpose {
-    /// The exchange on an open connection succeeded; only a server says so.
+    /// Re-authentication succeeded. Only the server sends this.
     Success = 0x00,
-    /// The exchange goes on.
+    /// The exchange continues.
     Continue = 0x18,
-    /// A client begins an exchange on an open connection.
+    /// The client starts re-authentication on an open connection.
     Again = 0x19,
 }
 
-/// What a client begins an exchange with.
+/// The data with which a client starts an authentication exchange.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Authenticating {
     /// Authentication method.
     pub method: String,
-    /// Authentication data; may be empty.
     pub data: Vec<u8>,
-    /// The client.
     pub client_id: ClientId,
-    /// User name in CONNECT; it proves nothing.
+    /// The user name from CONNECT, which is not verified.
     pub username: Option<String>,
 }
 
-/// What an authenticator answers to the data of a client.
+/// An authenticator's response to the client's authentication data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AuthAnswer {
-    /// There is no such method.
+    /// No authenticator supports the method.
     UnknownMethod,
-    /// The client is to answer this.
+    /// A challenge that the client must respond to.
     Continue(Vec<u8>),
-    /// The client proved who it is; on an open connection, that it is still the same account.
+    /// The client is authenticated. For re-authentication, it also proved that it is still the same user.
     Success(Vec<u8>),
-    /// It did not.
+    /// Authentication failed.
     Refused(ConnectRefusal),
 }
 
-/// The method a connection named in CONNECT, and the exchange under way.
+/// The authentication method from CONNECT, and the exchange in progress, if any.
 #[derive(Clone, Debug)]
 pub(crate) struct Authentication {
     start: Authenticating,
@@ -65,9 +61,9 @@ pub(crate) struct Authentication {
 
 #[derive(Clone, Debug)]
 struct Exchange {
-    /// CONNECT, and CONNACK so far, where it is not sent yet.
+    /// The CONNECT and the prepared CONNACK. `None` during re-authentication.
     connect: Option<(Box<ConnectRequest>, Box<ConnAck>)>,
-    /// The authenticator is asked; otherwise the client is.
+    /// True while waiting for the authenticator, false while waiting for the client.
     is_asked: bool,
     rounds: u8,
     deadline: Option<BootTime>,
@@ -79,12 +75,12 @@ impl Authentication {
         Authentication { start: Authenticating { method, data, client_id, username }, exchange: None }
     }
 
-    /// When the exchange has to be over.
+    /// Returns the time by which the exchange must finish.
     pub(crate) fn deadline(&self) -> Option<BootTime> {
         self.exchange.as_ref()?.deadline
     }
 
-    /// For so long the client's answer could not be read.
+    /// Extends the deadline by `ms`, the time during which the broker did not read from the client.
     pub(crate) fn not_counted(&mut self, ms: u64) {
         if let Some(deadline) = self.exchange.as_mut().and_then(|exchange| exchange.deadline.as_mut()) {
             *deadline = deadline.plus_ms(ms);
@@ -96,16 +92,16 @@ impl Authentication {
         vec![Effect::Send(Outgoing::Auth(Box::new(Auth { purpose, method, data })))]
     }
 
-    /// Asks the authenticator, for the first time.
+    /// Starts an exchange by passing the client's initial data to the authenticator.
     fn begin(&mut self, exchange: Exchange, data: Vec<u8>) -> Vec<Effect> {
         self.exchange = Some(exchange);
         vec![Effect::BeginAuthentication(Box::new(Authenticating { data, ..self.start.clone() }))]
     }
 
-    /// The client's answer to what the server asked.
+    /// Passes the client's response to a challenge on to the authenticator.
     fn go_on(&mut self, auth: Auth) -> Result<Vec<Effect>, Cause> {
         let Some(exchange) = self.exchange.as_mut().filter(|exchange| !exchange.is_asked) else {
-            return Err(Cause::Fault(Fault::ProtocolError)); // nobody asked
+            return Err(Cause::Fault(Fault::ProtocolError)); // no challenge is outstanding
         };
         exchange.rounds += 1;
         if exchange.rounds > ROUNDS_MAX {
@@ -116,7 +112,7 @@ impl Authentication {
     }
 }
 
-/// How a failed exchange ends the connection (MQTT-4.12.0-4, MQTT-4.12.1-2).
+/// Returns the disconnect cause for a failed exchange (MQTT-4.12.0-4, MQTT-4.12.1-2).
 fn refusal(exchange: &Exchange) -> Cause {
     match exchange.connect {
         Some(_) => Cause::Refused(ConnectRefusal::NotAuthorized),
@@ -125,7 +121,8 @@ fn refusal(exchange: &Exchange) -> Cause {
 }
 
 impl Connection {
-    /// A valid CONNECT that names a method: the exchange comes before the claim, within the time of the CONNECT.
+    /// Starts the exchange for a valid CONNECT that names a method. The exchange precedes the claim and must finish
+    /// within the connect timeout.
     pub(crate) fn authenticate(
         &mut self,
         mut authentication: Authentication,
@@ -140,11 +137,12 @@ impl Connection {
         effects
     }
 
-    /// AUTH of the client, before CONNACK or on the open connection.
+    /// Handles an AUTH packet from the client, before CONNACK or on an open connection.
     pub(crate) fn auth(&mut self, auth: Auth, is_open: bool, now: BootTime) -> Vec<Effect> {
         let within_ms = self.limits.connect_timeout_ms;
         let deadline = (within_ms > 0).then(|| now.plus_ms(within_ms));
-        // Without a method in CONNECT there is none (MQTT-4.12.0-7), and it never changes (MQTT-4.12.0-5, MQTT-4.12.1-1).
+        // AUTH requires a method in CONNECT (MQTT-4.12.0-7), and the method must not change (MQTT-4.12.0-5,
+        // MQTT-4.12.1-1).
         let known = self.authentication.as_mut().filter(|known| known.start.method == auth.method);
         let Some(known) = known else { return self.fault(Fault::ProtocolError) };
         let outcome = match auth.purpose {
@@ -158,7 +156,6 @@ impl Connection {
         outcome.unwrap_or_else(|cause| self.end(cause))
     }
 
-    /// The authenticator's answer.
     pub(crate) fn authenticated(&mut self, answer: AuthAnswer) -> Vec<Effect> {
         let Some(known) = self.authentication.as_mut() else { return Vec::new() };
         let Some(mut exchange) = known.exchange.take().filter(|exchange| exchange.is_asked) else { return Vec::new() };
@@ -181,14 +178,14 @@ impl Connection {
         }
     }
 
-    /// An exchange on the open connection took too long.
+    /// Returns true if an exchange is in progress and has passed its deadline.
     pub(crate) fn authentication_is_late(&self, now: BootTime) -> bool {
         self.authentication.as_ref().and_then(|known| known.deadline()).is_some_and(|deadline| now >= deadline)
     }
 }
 
 impl AuthPurpose {
-    /// The byte on the wire.
+    /// Returns the wire encoding.
     #[must_use]
     pub fn byte(self) -> u8 {
         self as u8

@@ -1,40 +1,36 @@
-//! What a CONNECT must be beyond its format, and what is asked of the broker when it is.
+//! Validates a decoded CONNECT and builds the admission request for the broker.
 
 use crate::{ClientLimit, Connect, EXPIRY_NEVER_S, Fault, INFLIGHT_V3, Limits, LinkTerms, Password};
 use rollcall_types::{ClientId, ClientIdError, MessageProperties, Protocol, TopicNameError, Will, check_topic_name};
 use std::num::NonZeroU16;
 
-/// A valid CONNECT, with the values in force.
+/// A valid CONNECT, with the broker's limits applied to its values.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectRequest {
-    /// The client, assigned where the client left it to the broker.
+    /// The client id, assigned by the broker if the client sent an empty one.
     pub client_id: ClientId,
-    /// The id was assigned.
+    /// True if the broker assigned the client id.
     pub assigned: bool,
-    /// Version spoken.
     pub protocol: Protocol,
-    /// User name.
     pub username: Option<String>,
-    /// Password.
     pub password: Option<Password>,
     /// Clean Start (v5), Clean Session (v3).
     pub clean_start: bool,
-    /// Keep-alive in force, in seconds; 0 = off.
+    /// Effective keep-alive in seconds; 0 disables it.
     pub keep_alive_s: u16,
-    /// Session expiry in force, in seconds.
+    /// Effective session expiry in seconds.
     pub session_expiry_s: u32,
-    /// QoS 1 and 2 messages that may be under way to the client.
+    /// Maximum number of in-flight QoS 1 and 2 messages to the client.
     pub receive_maximum: u16,
-    /// Topic aliases the client takes.
+    /// Maximum number of topic aliases that the client accepts.
     pub topic_alias_maximum: u16,
-    /// The will.
     pub will: Option<Will>,
-    /// User properties, by name.
+    /// User properties as name-value pairs.
     pub user_properties: Vec<(String, String)>,
 }
 
 impl ConnectRequest {
-    /// What the connection brings to its session.
+    /// Returns the parameters with which this connection attaches to its session.
     #[must_use]
     pub fn link_terms(&self) -> LinkTerms {
         LinkTerms {
@@ -45,7 +41,7 @@ impl ConnectRequest {
     }
 }
 
-/// Checks a CONNECT. `seed` is 128 random bits for an assigned client id.
+/// Validates a CONNECT. `seed` is 128 random bits, used to generate a client id if needed.
 pub(crate) fn check(connect: Connect, limits: &Limits, seed: u128) -> Result<ConnectRequest, Fault> {
     let (client_id, assigned) = client_id(&connect, limits, seed)?;
     if connect.username.as_deref().is_some_and(has_null) {
@@ -80,7 +76,7 @@ pub(crate) fn check(connect: Connect, limits: &Limits, seed: u128) -> Result<Con
     })
 }
 
-/// The limit that a CONNECT is refused for, where it is one.
+/// Returns the limit that the CONNECT exceeds, if any.
 pub(crate) fn passed(connect: &Connect, limits: &Limits) -> Option<ClientLimit> {
     if connect.client_id.len() > limits.client_id_bytes_max {
         return Some(ClientLimit::ClientIdBytes);
@@ -91,7 +87,8 @@ pub(crate) fn passed(connect: &Connect, limits: &Limits) -> Option<ClientLimit> 
         .or_else(|| (!limits.payload_fits(&message.payload)).then_some(ClientLimit::PayloadBytes))
 }
 
-/// MQTT 5 lets the server choose (MQTT-3.1.2-21); MQTT 3 clients would not learn of it and be cut off.
+/// MQTT 5 lets the server override the keep-alive (MQTT-3.1.2-21). MQTT 3 clients keep their own value, because they
+/// cannot be notified and would time out.
 fn keep_alive_in_force(protocol: Protocol, asked_s: u16, limits: &Limits) -> u16 {
     let most = limits.keep_alive_max_s;
     if protocol != Protocol::V5 || most == 0 {
@@ -113,7 +110,7 @@ fn client_id(connect: &Connect, limits: &Limits, seed: u128) -> Result<(ClientId
         if !may_assign {
             return Err(Fault::ClientIdInvalid);
         }
-        // 24 digits of a 32-letter alphabet hold 120 of the 128 bits.
+        // 24 base-32 digits encode 120 of the 128 bits.
         let id: String = "auto-".chars().chain((0..24).map(|digit| letter(seed >> (digit * 5)))).collect();
         return ClientId::new(&id).map(|id| (id, true)).map_err(|_| Fault::ClientIdInvalid);
     }
@@ -143,7 +140,7 @@ fn check_will(will: &Will, limits: &Limits) -> Result<(), Fault> {
     check_properties(&will.message.properties)
 }
 
-/// A topic name of a PUBLISH or a will.
+/// Validates the topic name of a PUBLISH or a will.
 pub(crate) fn check_name(topic: &str, limits: &Limits) -> Result<(), Fault> {
     match check_topic_name(topic) {
         Ok(()) if limits.topic_fits(topic) => Ok(()),
@@ -154,7 +151,7 @@ pub(crate) fn check_name(topic: &str, limits: &Limits) -> Result<(), Fault> {
     }
 }
 
-/// Strings hold no U+0000 (MQTT-1.5.4-2), and a response topic no wildcard (MQTT-3.3.2-14).
+/// Checks that no string contains U+0000 (MQTT-1.5.4-2) and that the response topic has no wildcard (MQTT-3.3.2-14).
 pub(crate) fn check_properties(properties: &MessageProperties) -> Result<(), Fault> {
     if properties.content_type.as_deref().is_some_and(has_null)
         || properties.user.iter().any(|(key, value)| has_null(key) || has_null(value))

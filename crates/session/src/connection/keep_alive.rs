@@ -2,9 +2,9 @@
 
 use rollcall_types::BootTime;
 
-/// Closes a connection that sent no packet for one and a half times its keep-alive (MQTT-3.1.2-22). A packet that takes
-/// longer on a slow link is a sign of life all the while it comes, and time in which the broker itself reads nothing
-/// does not count.
+/// Detects a connection that has sent no packet for 1.5 times its keep-alive (MQTT-3.1.2-22). Bytes of a partly
+/// received packet count as activity, which matters on slow links. Time during which the broker does not read from the
+/// socket is excluded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeepAlive {
     keep_alive_s: u16,
@@ -12,24 +12,24 @@ pub struct KeepAlive {
 }
 
 impl KeepAlive {
-    /// Starts now; 0 seconds switch it off.
+    /// Starts the timer at `now`. A keep-alive of 0 disables it.
     #[must_use]
     pub fn new(keep_alive_s: u16, now: BootTime) -> Self {
         KeepAlive { keep_alive_s, last_heard: now }
     }
 
-    /// A packet arrived at this time, or a part of one that is still on its way.
+    /// Records that a packet, or part of one, arrived at this time.
     pub fn heard(&mut self, at: BootTime) {
         self.last_heard = self.last_heard.max(at);
     }
 
-    /// For so long nothing was read, until now.
+    /// Extends the deadline by `ms`, the length of a pause in reading that ended at `now`.
     pub fn not_counted(&mut self, ms: u64, now: BootTime) {
         self.last_heard = self.last_heard.plus_ms(ms).min(now);
     }
 
-    /// Other seconds from now on, never 0. A connection that lives now is not cut off by it: one with a shorter
-    /// keep-alive has one and a half times that from now, but no longer than it had before.
+    /// Changes the keep-alive to a nonzero value without timing out a live connection. If the value is shorter, the
+    /// deadline becomes 1.5 times the new value from now, but no later than the old deadline.
     pub fn change(&mut self, keep_alive_s: u16, now: BootTime) {
         if let Some(before) = self.deadline()
             && keep_alive_s < self.keep_alive_s
@@ -40,13 +40,12 @@ impl KeepAlive {
         self.keep_alive_s = keep_alive_s;
     }
 
-    /// When the connection is to be closed unless a packet arrives; `None` when off.
+    /// Returns when the connection times out unless a packet arrives, or `None` if keep-alive is disabled.
     #[must_use]
     pub fn deadline(&self) -> Option<BootTime> {
         (self.keep_alive_s > 0).then(|| self.last_heard.plus_ms(u64::from(self.keep_alive_s) * 1500))
     }
 
-    /// The deadline has come.
     #[must_use]
     pub fn is_over(&self, now: BootTime) -> bool {
         self.deadline().is_some_and(|deadline| now >= deadline)

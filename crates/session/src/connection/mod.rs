@@ -1,4 +1,4 @@
-//! The machine of one connection.
+//! The protocol state machine of one connection.
 
 pub(crate) mod alias;
 pub(crate) mod authentication;
@@ -20,9 +20,9 @@ use std::{
     sync::Arc,
 };
 
-/// One connection, from the opening of its socket to its end.
+/// The state of one connection, from the opening of its socket until it closes.
 ///
-/// The shell feeds it events and carries out its effects in order. After [`Effect::End`] every further event is
+/// The caller passes in events and performs the returned effects in order. After [`Effect::End`], all events are
 /// ignored.
 #[derive(Clone, Debug)]
 pub struct Connection {
@@ -33,7 +33,7 @@ pub struct Connection {
     keep_alive: KeepAlive,
     session_expiry_s: u32,
     pub(crate) aliases: IncomingAliases,
-    /// Where CONNECT named a method.
+    /// Set if CONNECT named an authentication method.
     pub(crate) authentication: Option<Box<Authentication>>,
 }
 
@@ -42,7 +42,7 @@ enum State {
     AwaitingConnect {
         deadline: Option<BootTime>,
     },
-    /// The client proves who it is, beyond what CONNECT says.
+    /// Enhanced authentication is in progress.
     Authenticating,
     Claiming(Box<ConnAck>),
     Open,
@@ -50,7 +50,8 @@ enum State {
 }
 
 impl Connection {
-    /// A socket was opened now. `seed` is 128 random bits, used when the client leaves its id to the broker.
+    /// Creates the state for a socket opened at `now`. `seed` is 128 random bits, used to generate a client id if the
+    /// client sends none.
     #[must_use]
     pub fn new(limits: Arc<Limits>, seed: u128, now: BootTime) -> Self {
         let deadline = (limits.connect_timeout_ms > 0).then(|| now.plus_ms(limits.connect_timeout_ms));
@@ -66,8 +67,8 @@ impl Connection {
         }
     }
 
-    /// When [`Event::Tick`] is wanted next; `None`: never. Only CONNACK, an AUTH and a shorter keep-alive bring it forward,
-    /// otherwise it moves away.
+    /// Returns when the caller should next send [`Event::Tick`], or `None` if no timer is needed. Only CONNACK, AUTH
+    /// and a shorter keep-alive can move the deadline earlier.
     #[must_use]
     pub fn next_deadline(&self) -> Option<BootTime> {
         match &self.state {
@@ -82,19 +83,20 @@ impl Connection {
         self.authentication.as_ref().and_then(|known| known.deadline())
     }
 
-    /// The version, once CONNECT named it.
+    /// Returns the protocol version, or `None` before CONNECT.
     #[must_use]
     pub fn protocol(&self) -> Option<Protocol> {
         self.protocol
     }
 
-    /// CONNACK was sent and the connection has not ended.
+    /// Returns true if CONNACK was sent and the connection has not ended.
     #[must_use]
     pub fn is_open(&self) -> bool {
         matches!(self.state, State::Open)
     }
 
-    /// Before [`Event::Admitted`]: the session ends with this connection, whatever the client asked for.
+    /// Makes CONNACK announce a session expiry of 0, regardless of what the client requested. Call this before
+    /// [`Event::Admitted`].
     pub fn session_is_not_kept(&mut self) {
         if let State::Claiming(connack) = &mut self.state
             && self.session_expiry_s > 0
@@ -103,15 +105,17 @@ impl Connection {
         }
     }
 
-    /// MQTT 3 has no code for "over quota": such a client is slowed down by not reading from it.
+    /// Returns true if the broker throttles this client by pausing reads. MQTT 3 has no "quota exceeded" reason code.
     #[must_use]
     pub fn is_slowed_by_not_reading(&self) -> bool {
         self.protocol != Some(Protocol::V5)
     }
 
-    /// The one door. `session` is the client's, from the admission on, as long as this connection is the one that serves
-    /// it; without it nothing is done to the session, as when a later connection has it. Events that say so
-    /// ([`Event::concerns_session`]) need it.
+    /// Handles one event and returns the effects that the caller must perform.
+    ///
+    /// Pass the client's `session` from admission on, for as long as this connection serves it. With `None`, for
+    /// example after a takeover, the session is not modified. Only events for which [`Event::concerns_session`] is true
+    /// need the session.
     pub fn handle(&mut self, event: Event, session: Option<&mut Session>, now: BootTime) -> Vec<Effect> {
         if matches!(self.state, State::Ended) {
             return Vec::new();
@@ -149,7 +153,7 @@ impl Connection {
         }
     }
 
-    /// The ending the shell reports when it cannot go on by itself (its task is dropped, say).
+    /// Returns the disconnect to report if the caller cannot continue, for example because its task was dropped.
     #[must_use]
     pub fn abandoned(&self) -> crate::Ending {
         ending(Cause::PeerGone, self.phase(), self.protocol)
@@ -173,7 +177,7 @@ impl Connection {
         self.end(Cause::Fault(fault))
     }
 
-    /// A fault, which may be that a limit was passed.
+    /// Ends the connection with a fault, and first reports the exceeded limit that caused it, if any.
     pub(crate) fn fault_at(&mut self, passed: Option<ClientLimit>, fault: Fault) -> Vec<Effect> {
         passed.map(Effect::LimitReached).into_iter().chain(self.fault(fault)).collect()
     }
@@ -199,7 +203,7 @@ impl Connection {
             (State::AwaitingConnect { .. }, Packet::Connect(connect)) => self.connect(*connect),
             (State::AwaitingConnect { .. }, _) => self.fault(Fault::ConnectMissing),
             (_, Packet::Connect(_)) => self.fault(Fault::SecondConnect),
-            // The shell reads no packet while the claim is under way; one that comes all the same is out of order.
+            // The caller reads no packets while the claim is in flight, so a packet in this state is out of order.
             (State::Claiming(_), _) => self.fault(Fault::ProtocolError),
             (State::Authenticating, Packet::Disconnect { reason, .. }) => self.end(Cause::ClientLeft(reason)),
             (state, Packet::Auth(auth)) => {
@@ -306,7 +310,8 @@ impl Connection {
             Packet::PubAckRefusing(packet_id) => (session.puback(packet_id, true), None),
             Packet::PubComp(packet_id) => (session.pubcomp(packet_id), None),
             Packet::PubRec { packet_id, refused } => {
-                // An answer lets the client forget the message; a refusal ends its way by itself.
+                // For an unknown id, PUBREL lets the client discard its state. A rejecting PUBREC ends the handshake by
+                // itself.
                 let forget = Outgoing::PubRel(packet_id, ReasonCode::PacketIdentifierNotFound);
                 (session.pubrec(packet_id, refused), (!refused).then_some(forget))
             }
@@ -320,7 +325,7 @@ impl Connection {
         }
     }
 
-    /// A session that was to end with its connection may not be prolonged at the end (MQTT 5.0, 3.14.2.2.2).
+    /// Handles DISCONNECT. If CONNECT set a session expiry of 0, DISCONNECT must not raise it (MQTT 5.0, 3.14.2.2.2).
     fn disconnect(&mut self, reason: u8, expiry_s: Option<u32>, session: Option<&mut Session>) -> Vec<Effect> {
         if self.session_expiry_s == 0 && expiry_s.is_some_and(|seconds| seconds > 0) {
             return self.fault(Fault::ProtocolError);
@@ -376,7 +381,8 @@ fn check_filter(filter: &str) -> Result<(), Fault> {
 }
 
 impl RequestedSubscription {
-    /// Whether retained messages follow this answer (MQTT 5.0, 3.3.1.3): never for a shared subscription, otherwise as asked.
+    /// Returns true if retained messages must be sent for this result (MQTT 5.0, 3.3.1.3). Shared subscriptions never
+    /// get them; other subscriptions follow their Retain Handling option.
     #[must_use]
     pub fn gets_retained(&self, answer: &SubscribeAnswer) -> bool {
         match (self.retain_handling, answer) {
@@ -388,7 +394,7 @@ impl RequestedSubscription {
     }
 }
 
-/// SUBACK, then what is retained.
+/// Returns the effects that send SUBACK and then the retained messages.
 fn subscribed(
     packet_id: NonZeroU16,
     subscription_id: Option<NonZeroU32>,
@@ -412,7 +418,7 @@ pub(crate) fn send(outgoing: Outgoing) -> Vec<Effect> {
     vec![Effect::Send(outgoing)]
 }
 
-/// What the machine takes a refusal or an order from, so that shells need not name the table's types.
+/// Lets callers pass a refusal to the state machine without naming the event variant.
 impl From<ConnectRefusal> for Event {
     fn from(refusal: ConnectRefusal) -> Self {
         Event::Refused(refusal)

@@ -1,4 +1,4 @@
-//! PUBLISH of a client: what it must be, whether it is new, and how it is acknowledged.
+//! Validates, deduplicates and acknowledges PUBLISH packets from a client.
 
 use crate::{
     Cause, ClientLimit, Connection, Effect, Fault, Order, Outgoing, Publish, PublishVerdict, ReasonCode, Receipt,
@@ -9,7 +9,7 @@ use crate::{
 use rollcall_types::{Protocol, QoS};
 use std::sync::Arc;
 
-/// Most packet identifiers MQTT 3 can have under way: all there are.
+/// MQTT 3 has no Receive Maximum, so a client may have every packet identifier in flight.
 const INBOUND_MAX_V3: usize = 65_535;
 
 impl Connection {
@@ -41,7 +41,7 @@ impl Connection {
         }
     }
 
-    /// The limit that a publish is refused for, where it is one.
+    /// Returns the exceeded limit that caused the fault, if any.
     fn passed(&self, fault: Fault, publish: &Publish) -> Option<ClientLimit> {
         match fault {
             Fault::TopicNameInvalid => self.limits.passed_by_topic(&publish.message.topic),
@@ -79,13 +79,13 @@ impl Connection {
         let Some(session) = session else { return Vec::new() };
         let speaks_5 = self.protocol == Some(Protocol::V5);
         let code = match verdict {
-            // In a PUBREC brokers in the field do not say so, and clients are tested against that.
+            // Other brokers do not send this code in PUBREC, and clients are tested against those brokers.
             PublishVerdict::Accepted { matched: false } if speaks_5 && !receipt.exactly_once => {
                 ReasonCode::NoMatchingSubscribers
             }
             PublishVerdict::Accepted { .. } => ReasonCode::Success,
             PublishVerdict::NotAuthorized if speaks_5 => ReasonCode::NotAuthorized,
-            // MQTT 3 cannot say so and must be acknowledged or cut off (3.1.1, MQTT-3.3.5-2).
+            // MQTT 3 cannot report this; the broker must either acknowledge or disconnect (3.1.1, MQTT-3.3.5-2).
             PublishVerdict::NotAuthorized => ReasonCode::Success,
             PublishVerdict::OverQuota { .. } => ReasonCode::QuotaExceeded,
             PublishVerdict::NoReceiver | PublishVerdict::RetainedLimit if !speaks_5 => ReasonCode::Success,
@@ -93,7 +93,8 @@ impl Connection {
             PublishVerdict::RetainedLimit => ReasonCode::QuotaExceeded,
             PublishVerdict::QueueFull { .. } if speaks_5 => ReasonCode::QuotaExceeded,
             PublishVerdict::Failed | PublishVerdict::Unavailable { .. } if speaks_5 => ReasonCode::UnspecifiedError,
-            // Without an acknowledgement an MQTT 3 client sends again, on its next connection, and is answered anew.
+            // Without an acknowledgement, an MQTT 3 client resends the message on its next connection, where it is
+            // processed again.
             PublishVerdict::QueueFull { .. } => {
                 session.inbound.settle(receipt.packet_id, false);
                 return self.end(Cause::Ordered(Order::QuotaExceeded));

@@ -1,6 +1,7 @@
-//! Keeps QoS 0 messages behind earlier messages of the inbox, which they would otherwise overtake.
+//! Prevents QoS 0 messages from overtaking earlier messages in the inbox.
 //!
-//! A barrier is placed after the will of a takeover. Its position, the end of the inbox at that moment, is known a little later.
+//! A barrier is placed after the will that a takeover triggers. Its position is the end of the inbox at that moment,
+//! which becomes known shortly afterwards.
 
 use std::collections::VecDeque;
 
@@ -15,9 +16,9 @@ pub(crate) struct Barriers {
 
 #[derive(Clone, Debug)]
 enum Waiting {
-    /// Counts the barriers of the connection.
+    /// A barrier whose position is not known yet. Holds its sequence number on this connection.
     Unresolved(u64),
-    /// What follows waits until the inbox is read up to this number.
+    /// Later messages wait until the inbox has been read up to this message number.
     Barrier(u64),
     Message(Delivery),
 }
@@ -31,14 +32,15 @@ impl Barriers {
         self.placed
     }
 
-    /// A barrier with no message behind it is replaced, so the queue limits bound the barriers too.
+    /// Places a barrier. It replaces a trailing barrier with no message after it, so the queue limits also bound the
+    /// number of barriers.
     pub(crate) fn place(&mut self) {
         self.placed += 1;
         self.waiting.pop_back_if(|last| !matches!(last, Waiting::Message(_)));
         self.waiting.push_back(Waiting::Unresolved(self.placed));
     }
 
-    /// Gives the first `placed` barriers their position, unless they have one.
+    /// Sets the position of each unresolved barrier among the first `placed` to `end`.
     pub(crate) fn resolve(&mut self, placed: u64, end: u64) {
         for waiting in &mut self.waiting {
             if matches!(waiting, Waiting::Unresolved(count) if *count <= placed) {
@@ -56,7 +58,7 @@ impl Barriers {
         Offered::Queued
     }
 
-    /// The next message that may go, now that all of the inbox below `read` is queued.
+    /// Removes and returns the next unblocked message, given that all inbox messages below `read` are queued.
     pub(crate) fn release(&mut self, read: u64) -> Option<Delivery> {
         while self.waiting.pop_front_if(|first| matches!(first, Waiting::Barrier(end) if *end <= read)).is_some() {}
         let Waiting::Message(delivery) = self.waiting.pop_front_if(|first| matches!(first, Waiting::Message(_)))?

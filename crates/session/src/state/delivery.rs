@@ -1,4 +1,4 @@
-//! A message on its way to one client: what the client's session keeps of it until it is acknowledged.
+//! A message for one client, as the session stores it until the client acknowledges it.
 
 use crate::Kept;
 use rollcall_types::{BootTime, Message, QoS};
@@ -7,13 +7,13 @@ use std::{
     sync::Arc,
 };
 
-/// Bytes counted for a message beside its topic, payload and properties.
+/// Bytes counted per message in addition to its topic, payload and properties.
 const OVERHEAD_BYTES: usize = 64;
 
-/// A message for one client, as the subscription it came by asks for it.
+/// A message for one client, with the options of the matching subscription applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivery {
-    /// The message, shared by all who get it.
+    /// Shared by all recipients.
     pub message: Arc<Message>,
     /// QoS of this delivery: the lower of the publish's and the subscription's.
     pub qos: QoS,
@@ -23,17 +23,17 @@ pub struct Delivery {
     pub subscription_ids: Vec<NonZeroU32>,
     /// When the message expires, on the clock of this node.
     pub expires_at: Option<BootTime>,
-    /// The shared subscription this client was chosen for, by its whole filter; another member is chosen when the session
-    /// ends first.
+    /// The full filter of the shared subscription that selected this client. If the session ends before delivery,
+    /// another member is selected.
     pub group: Option<Arc<str>>,
-    /// Identifies the message, on whichever node it was delivered; 0 when that is not known.
+    /// Identifies the message across nodes; 0 if unknown.
     pub id: u64,
-    /// What it takes up of the node's memory, where that is counted.
+    /// This delivery's share of the node's queue memory, if it is tracked.
     pub kept: Option<Kept>,
 }
 
 impl Delivery {
-    /// A delivery with nothing special about it. The message's expiry counts from now.
+    /// Creates a delivery with default options. The message's expiry interval starts at `now`.
     #[must_use]
     pub fn new(message: Arc<Message>, qos: QoS, now: BootTime) -> Self {
         let expires_at = message.properties.expiry_s.map(|seconds| now.plus_ms(u64::from(seconds) * 1000));
@@ -53,19 +53,20 @@ impl Delivery {
         self.expires_at.is_some_and(|at| now >= at)
     }
 
-    /// The bytes a queue counts for it. A message shared by many queues counts in each: the bound of one client must
-    /// not depend on others.
+    /// Returns the size that counts against the queue limit. A shared message counts fully in every queue, so that one
+    /// client's limit does not depend on other clients.
     pub(crate) fn bytes(&self) -> usize {
         bytes_of(&self.message)
     }
 
-    /// The same message, as far as can be known. Without numbers, of a node of an earlier version, what it says decides.
+    /// Returns true if both deliveries carry the same message. Compares the contents if an id is missing, as with
+    /// messages from nodes that run an older release.
     pub(crate) fn is_same_message(&self, other: &Delivery) -> bool {
         if self.id == 0 || other.id == 0 { self.message == other.message } else { self.id == other.id }
     }
 }
 
-/// Topic, payload and properties, and what keeping them costs.
+/// Returns the size of the topic, payload and properties, plus a fixed overhead.
 pub(crate) fn bytes_of(message: &Message) -> usize {
     let properties = &message.properties;
     let texts = [&properties.content_type, &properties.response_topic];
@@ -78,13 +79,12 @@ pub(crate) fn bytes_of(message: &Message) -> usize {
 /// A PUBLISH to a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OutgoingPublish {
-    /// The message and how it is delivered.
     pub delivery: Delivery,
     /// Packet identifier, for QoS 1 and 2.
     pub packet_id: Option<NonZeroU16>,
-    /// It may have been sent before.
+    /// True if the message may have been sent before.
     pub dup: bool,
-    /// What is left of the message's expiry, in seconds, at least 1.
+    /// The remaining message expiry in seconds, at least 1.
     pub expiry_s: Option<u32>,
     /// MQTT 5: the alias of the topic.
     pub alias: Option<OutgoingAlias>,
@@ -93,15 +93,14 @@ pub struct OutgoingPublish {
 /// The alias in a PUBLISH to a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OutgoingAlias {
-    /// The alias.
     pub alias: NonZeroU16,
-    /// The client does not know it yet: the topic goes with it.
+    /// True if the client does not know the alias yet, so the topic is sent with it.
     pub is_new: bool,
 }
 
 impl OutgoingPublish {
     pub(crate) fn new(delivery: Delivery, packet_id: Option<NonZeroU16>, dup: bool, now: BootTime) -> Self {
-        // Rounded up, so that a message that has not expired is never sent as one that has.
+        // Round up, so that an unexpired message is never sent with an expiry of 0.
         let left = |at: BootTime| u32::try_from(at.since(now).div_ceil(1000).max(1)).unwrap_or(u32::MAX);
         let expiry_s = delivery.expires_at.map(left);
         OutgoingPublish { delivery, packet_id, dup, expiry_s, alias: None }

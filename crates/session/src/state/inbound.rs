@@ -1,61 +1,61 @@
-//! The QoS 1 and 2 messages a client has under way towards the broker: who waits for what, by packet identifier.
+//! Tracks the handshakes of in-flight QoS 1 and 2 messages from a client, by packet identifier.
 
 use std::{collections::BTreeMap, num::NonZeroU16};
 
-/// Messages received and not fully acknowledged. Bounded by the caller's Receive Maximum, and in any case by the
-/// 65 535 packet identifiers there are.
+/// Messages that were received but are not fully acknowledged. Bounded by the Receive Maximum that the caller passes,
+/// and always by the 65 535 packet identifiers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inbound {
     waiting: BTreeMap<NonZeroU16, Stage>,
-    /// So many came over an earlier link; a client counts anew on each (MQTT 5.0, 4.9).
+    /// The number of messages carried over from earlier connections. They do not count against Receive Maximum, which
+    /// restarts with each connection (MQTT 5.0, 4.9).
     earlier: usize,
-    /// The connection is about to end: new QoS 2 messages are left for the next one.
+    /// True if the connection is about to close. New QoS 2 messages are then left for the next connection.
     pub(crate) is_closing: bool,
 }
 
-/// How far the handshake of one message is.
+/// The state of one message's handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stage {
-    /// The message was handed on; its verdict is not in.
+    /// The message is being dispatched, and the outcome is not known yet.
     Handing {
-        /// QoS 2; otherwise QoS 1.
+        /// True for QoS 2, false for QoS 1.
         exactly_once: bool,
-        /// It came again over a later link, which is owed the answer.
+        /// True if the client resent the message on a later connection, which must get the acknowledgement.
         asked_again: bool,
     },
-    /// QoS 2: PUBREC was sent, PUBREL is awaited (MQTT-4.3.3-10).
+    /// QoS 2: the broker sent PUBREC and is waiting for PUBREL (MQTT-4.3.3-10).
     Received {
-        /// It came over the present link again, not marked as a duplicate, with so many bytes.
+        /// The payload size of the last resend without the DUP flag on the current connection, if any.
         repeated: Option<usize>,
     },
 }
 
 const RECEIVED: Stage = Stage::Received { repeated: None };
 
-/// A PUBLISH of QoS 1 or 2, as far as it counts here.
+/// The fields of a QoS 1 or 2 PUBLISH that handshake tracking needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arriving {
-    /// QoS 2; otherwise QoS 1.
+    /// True for QoS 2, false for QoS 1.
     pub(crate) exactly_once: bool,
-    /// It is marked as a duplicate.
     pub(crate) dup: bool,
-    /// Bytes of its payload.
+    /// Payload size.
     pub(crate) bytes: usize,
 }
 
-/// What to do with a PUBLISH of QoS 1 or 2.
+/// How to handle a QoS 1 or 2 PUBLISH.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Arrival {
-    /// New: hand it on.
+    /// The message is new and must be dispatched.
     New,
-    /// Handed on already and unanswered, or left for the next connection: no answer now.
+    /// Send no response now: the message is still being dispatched, or is left for the next connection.
     Pending,
-    /// QoS 2, received already: acknowledge again, hand nothing on (MQTT-4.3.3-10).
+    /// A duplicate of a received QoS 2 message. Acknowledge it again, but do not dispatch it (MQTT-4.3.3-10).
     Repeated,
-    /// QoS 2, received already, and sent again over this link more than once without being marked as a duplicate
-    /// (MQTT-3.3.1-1): the client does not see the answers, and would go on for ever.
+    /// A received QoS 2 message was resent more than once on this connection without the DUP flag (MQTT-3.3.1-1). The
+    /// client is ignoring the acknowledgements and would resend forever.
     RepeatedTooOften,
-    /// More under way than allowed (MQTT-3.3.4-7).
+    /// The client has more messages in flight than allowed (MQTT-3.3.4-7).
     TooMany,
 }
 
@@ -82,7 +82,8 @@ impl Inbound {
         }
     }
 
-    /// The verdict is in. `keep`: QoS 2 accepted, so that the identifier stays taken until PUBREL.
+    /// Finishes the dispatch of a message. `keep` is true for an accepted QoS 2 message, whose identifier stays in use
+    /// until PUBREL.
     pub(crate) fn settle(&mut self, packet_id: NonZeroU16, keep: bool) {
         if keep {
             self.waiting.insert(packet_id, RECEIVED);
@@ -91,7 +92,8 @@ impl Inbound {
         }
     }
 
-    /// The verdict of a QoS 2 message came after its link had ended. True when a later link waits for the answer.
+    /// Finishes the dispatch of a QoS 2 message after its connection has ended. Returns true if a later connection is
+    /// waiting for the acknowledgement.
     pub(crate) fn settle_late(&mut self, packet_id: NonZeroU16, accepted: bool) -> bool {
         let Some(Stage::Handing { exactly_once: true, asked_again }) = self.waiting.get(&packet_id).copied() else {
             return false;
@@ -100,7 +102,7 @@ impl Inbound {
         asked_again
     }
 
-    /// PUBREL: the identifier is free again. False when it was not awaited.
+    /// Handles PUBREL by freeing the identifier. Returns false if no PUBREL was expected.
     pub(crate) fn release(&mut self, packet_id: NonZeroU16) -> bool {
         let awaited = matches!(self.waiting.get(&packet_id), Some(Stage::Received { .. }));
         if awaited {
@@ -109,7 +111,8 @@ impl Inbound {
         awaited
     }
 
-    /// The link is over. A QoS 1 message will come again and is then a new one; of QoS 2 everything is kept.
+    /// Handles the end of the connection. Drops QoS 1 state, because resent messages count as new, and retains QoS 2
+    /// state.
     pub(crate) fn end_link(&mut self) {
         self.waiting.retain(|_, stage| !matches!(stage, Stage::Handing { exactly_once: false, .. }));
         for stage in self.waiting.values_mut() {
@@ -121,14 +124,14 @@ impl Inbound {
         self.is_closing = false;
     }
 
-    /// Identifiers of QoS 2 messages that were received: all that matched took them. One that is still being handed on is
-    /// none of them, since that may yet fail.
+    /// Returns the identifiers of QoS 2 messages that all matching sessions have accepted. Excludes messages that are
+    /// still being dispatched, because dispatch can fail.
     pub(crate) fn received(&self) -> impl Iterator<Item = NonZeroU16> {
         let received = self.waiting.iter().filter(|(_, stage)| matches!(stage, Stage::Received { .. }));
         received.map(|(packet_id, _)| *packet_id)
     }
 
-    /// The verdict of a QoS 2 message is not in.
+    /// Returns true if a QoS 2 message is still being dispatched.
     pub(crate) fn is_handing_on(&self) -> bool {
         self.waiting.values().any(|stage| matches!(stage, Stage::Handing { exactly_once: true, .. }))
     }

@@ -1,7 +1,9 @@
-//! One connection's way through the replicated inbox of its session: what is read, sent, finished, and reported.
+//! Tracks one connection's progress through its session's replicated inbox: which messages are read, sent, finished and
+//! reported.
 //!
-//! The inbox numbers its messages, and the packet identifier is the folded number, on every node. Nothing is kept here for a
-//! later connection, which reads the inbox again. PUBREL and PUBCOMP leave only when the report that allows them is committed.
+//! The inbox numbers its messages, and every node maps a number to the same packet identifier. A later connection reads
+//! the inbox again, so no state is kept here for it. PUBREL and PUBCOMP are sent only after the report that permits
+//! them is committed.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
@@ -11,55 +13,57 @@ use rollcall_types::QoS;
 use crate::state::window::{Acknowledged, IDENTIFIERS, WINDOW_MAX, packet_id};
 use crate::{Outgoing, ReasonCode};
 
-/// So many finished messages are reported at once, so that the inbox has room again.
+/// A report becomes due immediately after this many finished messages, to free capacity in the inbox.
 const REPORTED_AFTER: usize = 1024;
-/// An emptied list of more room than this is given back.
+/// A list shrinks to this capacity when it becomes empty.
 const KEPT_CAPACITY: usize = 16;
-/// Messages whose numbers are closer cannot have the same packet identifier, even if one of them borrowed its identifier.
+/// Messages whose numbers differ by less than this never share a packet identifier, even if one of them borrowed its
+/// identifier.
 const DISTINCT_IDS_SPAN: u64 = IDENTIFIERS - 2 * WINDOW_MAX as u64;
 
-/// An inbox as a new connection finds it.
+/// The state of an inbox at the time a connection attaches to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InboxStart {
-    /// All lower numbers are finished.
+    /// All messages with lower numbers are finished.
     pub first: u64,
-    /// Lower numbers may have been sent.
+    /// Messages with lower numbers may already have been sent.
     pub sent: u64,
-    /// So many messages may be sent that the inbox holds as unfinished.
+    /// Maximum number of sent messages that the inbox may still regard as unfinished.
     pub unreported_max: u64,
     /// Identifiers of the client's own QoS 2 messages that await PUBREL.
     pub accepted: Vec<NonZeroU16>,
 }
 
-/// What has happened since the last report.
+/// The delivery progress since the last report to the inbox.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// All lower numbers are finished.
+    /// All messages with lower numbers are finished.
     pub below: u64,
-    /// Later ones that are finished, too.
+    /// Finished messages with higher numbers.
     pub finished: Vec<u64>,
-    /// Messages whose PUBREC came.
+    /// Messages for which the client sent PUBREC.
     pub received: Vec<u64>,
-    /// Identifiers of the client's own messages whose PUBREL came.
+    /// Identifiers of the client's own messages for which it sent PUBREL.
     pub released: Vec<NonZeroU16>,
 }
 
 /// When the next report is due.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReportDue {
-    /// Nothing has happened.
+    /// There is nothing to report.
     #[default]
     Never,
-    /// With the next round.
+    /// The report can wait for the next reporting round.
     Soon,
-    /// A packet waits for it, or much is finished.
+    /// A packet is waiting for the report, or many messages are finished.
     Now,
 }
 
-/// See the module.
+/// One connection's read position, in-flight messages and unreported progress in an inbox.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InboxCursor {
-    /// Read and not sent. Those that are no PUBREL have their messages in the session's queue, in the same order.
+    /// Items that were read but not sent. Except for PUBRELs, their messages are in the session's queue in the same
+    /// order.
     unsent: VecDeque<Unsent>,
     under_way: VecDeque<InFlight>,
     next_read: u64,
@@ -69,14 +73,16 @@ pub struct InboxCursor {
     unreported_max: u64,
     report: Report,
     due: ReportDue,
-    /// Their PUBCOMP waits for a commit.
+    /// Identifiers whose PUBCOMP is waiting for a commit.
     releasing: BTreeSet<NonZeroU16>,
-    /// What waits for the next report, and for the one in flight. There is at most one in flight.
+    /// Progress for the next report (`unreported`) and in the in-flight report (`reported`). At most one report is in
+    /// flight.
     unreported: Uncommitted,
     reported: Uncommitted,
-    /// The inbox applies `unreported_max` to the count of messages, not to the distance of their numbers.
+    /// True if the inbox applies `unreported_max` to the number of messages instead of the range of their message
+    /// numbers.
     is_bounded_by_count: bool,
-    /// A report was taken. Only its outcome tells how the inbox bounds.
+    /// True once a report was taken. Only the result of a report reveals how the inbox applies its limit.
     has_reported: bool,
 }
 
@@ -84,10 +90,10 @@ pub struct InboxCursor {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Uncommitted {
     finished: u64,
-    /// The client refused one. It must not come again (MQTT-4.4.0-2), so PINGRESP waits for the commit.
+    /// The client rejected a message. It must not be resent (MQTT-4.4.0-2), so PINGRESP waits for the commit.
     has_refusal: bool,
     pings: u16,
-    /// One was so old that its packet identifier may be needed again.
+    /// A finished message was old enough that its packet identifier may be needed again.
     frees_packet_id: bool,
 }
 
@@ -123,19 +129,18 @@ impl InboxCursor {
         }
     }
 
-    /// The number to read on from.
+    /// Returns the number of the next message to read.
     #[must_use]
     pub fn next_read(&self) -> u64 {
         self.next_read
     }
 
-    /// No number from this one on was sent over this connection.
+    /// Returns the number after the last message sent on this connection.
     #[must_use]
     pub fn sent(&self) -> u64 {
         self.sent
     }
 
-    /// When the next report is due.
     #[must_use]
     pub fn report_due(&self) -> ReportDue {
         self.due
@@ -157,24 +162,25 @@ impl InboxCursor {
         self.under_way.front().map_or_else(|| self.first_unsent(), |first| first.number)
     }
 
-    /// A PUBREL that an earlier connection left, if that comes next.
+    /// Returns the next item if it is a PUBREL that is pending from an earlier connection.
     pub(crate) fn next_pubrel(&mut self) -> Option<Outgoing> {
         let Unsent { number, .. } = self.unsent.pop_front_if(|unsent| unsent.is_pubrel)?;
         self.under_way.push_back(InFlight { number, id: packet_id(number), awaits: Awaits::PubComp });
         Some(Outgoing::PubRel(packet_id(number), ReasonCode::Success))
     }
 
-    /// The client may have the next message already.
+    /// Returns true if an earlier connection may already have sent the next message.
     pub(crate) fn repeats(&self) -> bool {
         self.first_unsent() < self.sent_earlier
     }
 
-    /// The client takes one more.
+    /// Returns true if another message may be in flight to the client.
     pub(crate) fn has_room(&self, most: usize) -> bool {
         self.under_way.len() < most.min(WINDOW_MAX)
     }
 
-    /// Whether the next message must wait for a report to be committed. Asks for one where that helps.
+    /// Returns true if the next message must wait until a report is committed. Makes a report due if that would unblock
+    /// the message.
     pub(crate) fn awaits_report(&mut self) -> bool {
         let outstanding = match self.is_bounded_by_count {
             true => self.under_way.len() as u64 + self.unreported.finished + self.reported.finished,
@@ -188,8 +194,9 @@ impl InboxCursor {
         awaits
     }
 
-    /// The packet identifier of the next message. If an old message still holds it, a QoS 1 message borrows a free one. A QoS 2
-    /// message waits, because its identifier must be the same on every connection.
+    /// Returns the packet identifier for the next message. If an old message still uses it, a QoS 1 message borrows a
+    /// free identifier. A QoS 2 message gets `None` and waits, because its identifier must be the same on every
+    /// connection.
     pub(crate) fn next_packet_id(&self, qos: QoS) -> Option<NonZeroU16> {
         let number = self.first_unsent();
         if number - self.below() < DISTINCT_IDS_SPAN {
@@ -199,7 +206,7 @@ impl InboxCursor {
         (0..=number).rev().take(candidates).map(packet_id).find(|id| self.find(*id).is_none())
     }
 
-    /// The next message goes out with this identifier.
+    /// Records that the next message is sent with this identifier.
     pub(crate) fn send(&mut self, id: NonZeroU16, qos: QoS) {
         let Some(number) = self.pop_unsent() else { return };
         self.sent = number + 1;
@@ -207,7 +214,7 @@ impl InboxCursor {
         self.under_way.push_back(InFlight { number, id, awaits });
     }
 
-    /// The next message is not sent.
+    /// Marks the next message as finished without sending it.
     pub(crate) fn skip(&mut self) {
         if let Some(number) = self.pop_unsent() {
             self.finished(number);
@@ -257,7 +264,8 @@ impl InboxCursor {
         self.finish(place)
     }
 
-    /// Returns true if the PINGRESP follows the commit of a refusal.
+    /// Defers a PINGRESP until the report of a rejected message is committed. Returns false if no such report is
+    /// pending.
     pub(crate) fn defer_ping(&mut self) -> bool {
         let waits_for = [&mut self.unreported, &mut self.reported].into_iter().find(|one| one.has_refusal);
         waits_for.map(|one| one.pings = one.pings.saturating_add(1)).is_some()
@@ -277,7 +285,8 @@ impl InboxCursor {
 
     pub(crate) fn pubrec(&mut self, id: NonZeroU16, refused: bool) -> Acknowledged {
         match self.find(id) {
-            // It may be for a message that is still to be repeated. A PUBREL now would make that a new one to the client.
+            // The PUBREC may be for a message that has yet to be resent. After a PUBREL, the client would treat the
+            // resend as a new message.
             None if self.repeats() => Acknowledged::Done(None),
             None => Acknowledged::Unknown,
             Some((_, Awaits::PubAck)) => Acknowledged::Misplaced,
@@ -293,14 +302,14 @@ impl InboxCursor {
         }
     }
 
-    /// The message cannot be sent to this client at all.
+    /// Finishes a message that cannot be sent to this client.
     pub(crate) fn give_up(&mut self, id: NonZeroU16) {
         if let Some((place, _)) = self.find(id) {
             self.finish(place);
         }
     }
 
-    /// The client's PUBREL came. True when its PUBCOMP follows a commit.
+    /// Handles the client's PUBREL. Returns true if the PUBCOMP must wait for a commit.
     pub(crate) fn pubrel(&mut self, id: NonZeroU16, awaited: bool) -> bool {
         if awaited && self.releasing.insert(id) {
             self.report.released.push(id);
@@ -309,7 +318,7 @@ impl InboxCursor {
         self.releasing.contains(&id)
     }
 
-    /// A PUBCOMP waits for a commit.
+    /// Returns true if a PUBCOMP is waiting for a commit.
     pub(crate) fn is_releasing(&self) -> bool {
         !self.releasing.is_empty()
     }
@@ -326,7 +335,7 @@ impl InboxCursor {
         self.is_bounded_by_count = true;
     }
 
-    /// A report is committed: adds the packets that waited for it.
+    /// Handles a committed report by appending the packets that waited for it to `packets`.
     pub(crate) fn committed(&mut self, report: &Report, packets: &mut VecDeque<Outgoing>) {
         self.committed_below = self.committed_below.max(report.below);
         for number in &report.received {

@@ -1,8 +1,7 @@
-//! The memory of a node that is taken up by messages for clients that are away or slow.
+//! Tracks the node's memory use for messages queued for offline or slow clients.
 //!
-//! A message that waits for many clients is there once, and each of its deliveries takes a little more. All of it is given
-//! back wherever the last of them is dropped, so that no way out of a queue can be forgotten. What does not belong here: how
-//! much there may be, and which messages are counted.
+//! A message queued for many clients is counted once, plus a small amount per delivery. The bytes are released on drop,
+//! so no path out of a queue can leak them. The broker sets the limit and decides which messages to track.
 
 use crate::state::delivery::bytes_of;
 use rollcall_types::Message;
@@ -11,14 +10,14 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-/// Bytes of one delivery beside its message.
+/// Bytes counted per delivery in addition to the message.
 const DELIVERY_BYTES: usize = 128;
 
-/// Counts the bytes.
+/// Counts the bytes of queued messages on this node.
 #[derive(Debug, Default)]
 pub struct QueueMemory(AtomicUsize);
 
-/// A message that is counted, once for all who get it.
+/// Counts a message against the queue memory, once for all recipients, until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Weighed(Arc<Weight>);
 
@@ -28,18 +27,18 @@ struct Weight {
     bytes: usize,
 }
 
-/// One delivery of a message that is counted.
+/// Counts one delivery of a message against the queue memory until it is dropped.
 #[derive(Debug)]
 pub struct Kept(Weighed);
 
 impl QueueMemory {
-    /// Bytes in use.
+    /// Returns the number of bytes in use.
     #[must_use]
     pub fn used(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Counts a message.
+    /// Adds a message's size to the counter.
     #[must_use]
     pub fn weigh(self: &Arc<Self>, message: &Message) -> Weighed {
         let bytes = bytes_of(message);
@@ -49,7 +48,7 @@ impl QueueMemory {
 }
 
 impl Weighed {
-    /// Counts one delivery of it.
+    /// Adds the overhead of one delivery of this message to the counter.
     #[must_use]
     pub fn keep(&self) -> Kept {
         self.0.memory.0.fetch_add(DELIVERY_BYTES, Ordering::Relaxed);
@@ -75,7 +74,7 @@ impl Drop for Kept {
     }
 }
 
-/// What is counted makes no difference to a delivery.
+/// Always equal, so that memory accounting does not affect comparisons of deliveries.
 impl PartialEq for Kept {
     fn eq(&self, _: &Self) -> bool {
         true

@@ -1,4 +1,4 @@
-//! What of a client may outlive its connection. Start at `session.rs`.
+//! The client state that can outlive a connection. Start reading at `session.rs`.
 
 mod barriers;
 pub(crate) mod delivery;

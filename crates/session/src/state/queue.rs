@@ -1,48 +1,47 @@
-//! The messages that wait for one client, in order, bounded in number and bytes.
+//! The ordered queue of messages for one client, bounded by count and by bytes.
 //!
-//! What happens when the queue is full: QoS 0 goes first. A QoS 0 message that comes is dropped; one of QoS 1 or 2
-//! takes the place of the oldest QoS 0 messages that wait, and is refused when none is left. Messages of QoS 1 and 2
-//! that were taken in are dropped for newer ones only by [`Queue::drop_oldest_for`].
+//! When the queue is full, QoS 0 messages are dropped first. A new QoS 0 message is dropped. A new QoS 1 or 2 message
+//! evicts the oldest queued QoS 0 messages, and is rejected if there are none. Only [`Queue::drop_oldest_for`] evicts
+//! queued QoS 1 and 2 messages.
 
 use crate::Delivery;
 use rollcall_types::{BootTime, QoS};
 use std::{collections::VecDeque, ops::Add};
 
-/// An emptied queue of more room than this is given back, so that a burst costs an idle session nothing.
+/// A queue with a larger capacity frees its buffer when it becomes empty, so that an idle session holds no memory from
+/// a burst.
 const KEPT_CAPACITY: usize = 8;
 
-/// Bounds of one client's queue.
+/// The limits of one client's queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct QueueLimits {
-    /// Messages.
     pub messages: usize,
     /// Bytes of topics, payloads and properties.
     pub bytes: usize,
 }
 
-/// What became of a message offered to a session.
+/// The result of offering a message to a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Offered {
-    /// It waits.
     Queued,
-    /// It waits, and so many of QoS 0 were dropped for it.
+    /// The message was queued after this many QoS 0 messages were evicted.
     QueuedInsteadOf(usize),
-    /// The queue is full; it was dropped.
+    /// The message was dropped because the queue is full.
     Full,
-    /// The client is away, and QoS 0 is not kept for it.
+    /// The session does not store the message: it is QoS 0 and the client is offline, or it is QoS 1 or 2 and belongs
+    /// in the inbox.
     NotKept,
 }
 
-/// What waits in a queue, or in several that one client is served from.
+/// The amount of data in a queue, or in several queues of one client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Filled {
-    /// Messages.
     pub messages: usize,
-    /// Their bytes, as [`QueueLimits`] counts them.
+    /// Bytes as [`QueueLimits`] counts them.
     pub bytes: usize,
 }
 
-/// Messages in order, within bounds.
+/// A bounded FIFO queue of deliveries.
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
     waiting: VecDeque<Delivery>,
@@ -52,7 +51,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Takes a message in, at the expense of some of QoS 0 if need be.
+    /// Queues a message. A QoS 1 or 2 message evicts QoS 0 messages if necessary.
     pub fn offer(&mut self, delivery: Delivery, limits: QueueLimits) -> Offered {
         let bytes = delivery.bytes();
         let mut dropped = 0;
@@ -71,7 +70,7 @@ impl Queue {
         if dropped == 0 { Offered::Queued } else { Offered::QueuedInsteadOf(dropped) }
     }
 
-    /// Makes space for a message, and returns how many it dropped.
+    /// Evicts the oldest messages to make space for `delivery`, and returns how many were evicted.
     pub(crate) fn drop_oldest_for(&mut self, delivery: &Delivery, limits: QueueLimits) -> usize {
         let mut dropped = 0;
         while !self.has_room(delivery.bytes(), limits)
@@ -82,7 +81,7 @@ impl Queue {
         dropped
     }
 
-    /// A queue with nothing in it takes a message of any size, so that no limit makes a message undeliverable.
+    /// An empty queue accepts a message of any size, so that the byte limit never makes a message undeliverable.
     fn has_room(&self, bytes: usize, limits: QueueLimits) -> bool {
         self.waiting.len() < limits.messages && (self.waiting.is_empty() || self.bytes + bytes <= limits.bytes)
     }
@@ -107,7 +106,7 @@ impl Queue {
         self.waiting.front()
     }
 
-    /// The oldest, taken out.
+    /// Removes and returns the oldest message.
     pub fn pop(&mut self) -> Option<Delivery> {
         let delivery = self.waiting.pop_front()?;
         let bytes = delivery.bytes();
@@ -122,7 +121,7 @@ impl Queue {
         Some(delivery)
     }
 
-    /// QoS 0 is not kept for a client that is away.
+    /// Drops all QoS 0 messages, which are not stored for an offline client.
     pub(crate) fn forget_qos_0(&mut self) {
         if self.at_most_once > 0 {
             self.waiting.retain(|delivery| delivery.qos != QoS::AtMostOnce);
@@ -135,7 +134,7 @@ impl Queue {
         }
     }
 
-    /// Drops what expired; how many.
+    /// Drops the expired messages and returns their number.
     pub(crate) fn forget_expired(&mut self, now: BootTime) -> usize {
         let before = self.waiting.len();
         if self.waiting.iter().any(|delivery| delivery.has_expired(now)) {
@@ -148,8 +147,7 @@ impl Queue {
         before - self.waiting.len()
     }
 
-    /// What is in it; with those of QoS 0 only where `of_all`: otherwise they do not count, since they make room for the
-    /// others.
+    /// Returns the queue's usage. QoS 0 messages count only if `of_all` is true, because other messages can evict them.
     pub fn filled(&self, of_all: bool) -> Filled {
         let all = Filled { messages: self.waiting.len(), bytes: self.bytes };
         let (messages, bytes) = if of_all { (0, 0) } else { (self.at_most_once, self.at_most_once_bytes) };
@@ -160,14 +158,14 @@ impl Queue {
         self.waiting.len()
     }
 
-    /// All that waits, the oldest first.
+    /// Iterates over the queued messages, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &Delivery> {
         self.waiting.iter()
     }
 }
 
 impl QueueLimits {
-    /// What these limits leave beside what waits elsewhere.
+    /// Returns the limits that remain after subtracting the usage of another queue.
     #[must_use]
     pub fn beside(self, filled: Filled) -> QueueLimits {
         QueueLimits {
@@ -176,13 +174,13 @@ impl QueueLimits {
         }
     }
 
-    /// Those of a queue that may not grow beyond this.
+    /// Returns limits that stop the queue from growing beyond the given message count.
     #[must_use]
     pub fn no_more_than(self, filled: Filled) -> QueueLimits {
         QueueLimits { messages: self.messages.min(filled.messages), ..self }
     }
 
-    /// The lower half, in which nobody waits for a client; never less than one message.
+    /// Returns half of the limits, but at least one message. Below this level, the client causes no backpressure.
     #[must_use]
     pub fn half(self) -> QueueLimits {
         QueueLimits { messages: (self.messages / 2).max(1), bytes: self.bytes / 2 }
@@ -190,13 +188,13 @@ impl QueueLimits {
 }
 
 impl Filled {
-    /// One message more is within the limits, whatever its size where nothing waits.
+    /// Returns true if the limits allow one more message. An empty queue allows a message of any size.
     #[must_use]
     pub fn leaves_room(self, limits: QueueLimits) -> bool {
         self.messages < limits.messages && (self.messages == 0 || self.bytes < limits.bytes)
     }
 
-    /// How far it is beyond half of the limits, in thousandths of the other half; 0 up to the half.
+    /// Returns a value that rises from 0 at half of the limits to 1000 at the full limits.
     #[must_use]
     pub fn pressure(self, limits: QueueLimits) -> u32 {
         beyond_half(self.messages, limits.messages).max(beyond_half(self.bytes, limits.bytes))
@@ -211,7 +209,7 @@ impl Add for Filled {
     }
 }
 
-/// How far `filled` is beyond half of `limit`, in thousandths of the other half.
+/// Returns a value that rises from 0 at half of `limit` to 1000 at `limit`.
 fn beyond_half(filled: usize, limit: usize) -> u32 {
     let half = limit / 2;
     if filled <= half {

@@ -1,7 +1,7 @@
-//! The state of one client that may outlive its connection: what waits for it, what is under way both ways.
+//! The state of one client that can outlive its connection: queued messages and in-flight messages in both directions.
 //!
-//! A session has at most one link at a time, the connection that serves it. What the link alone knows (the client's
-//! Receive Maximum, topic aliases) ends with it. Subscriptions are kept by the broker, which matches them.
+//! At most one connection is attached to a session at a time. Per-connection state (the client's Receive Maximum and
+//! topic aliases) ends with that connection. The broker stores and matches the subscriptions.
 
 use crate::state::inbox::{InboxCursor, InboxStart, Report};
 use crate::{
@@ -17,65 +17,66 @@ use crate::{
 use rollcall_types::{BootTime, QoS};
 use std::{collections::VecDeque, num::NonZeroU16, sync::Arc};
 
-/// Session expiry of MQTT 5 that means "never" (3.1.2.11.2); the limit of the listener cuts it.
+/// The MQTT 5 session expiry that means "never" (3.1.2.11.2). The listener's limit still caps it.
 pub const EXPIRY_NEVER_S: u32 = u32::MAX;
 
-/// For messages that were counted against the limits elsewhere.
+/// Used for messages that were already checked against the limits elsewhere.
 const UNLIMITED: QueueLimits = QueueLimits { messages: usize::MAX, bytes: usize::MAX };
 
-/// The state of a session.
 #[derive(Clone, Debug, Default)]
 pub struct Session {
     pub(crate) expiry_s: u32,
     pub(crate) queue: Queue,
     pub(crate) window: Window,
     pub(crate) inbound: Inbound,
-    /// In place of the window, where a replicated inbox has the messages of QoS 1 and 2.
+    /// Replaces the window if a replicated inbox stores the QoS 1 and 2 messages.
     inbox: Option<Box<InboxCursor>>,
-    /// Only with an inbox, and once a barrier was placed.
+    /// Set once a barrier is placed, which happens only for sessions with an inbox.
     barriers: Option<Box<Barriers>>,
     link: Option<Box<Link>>,
     expired: usize,
-    /// The window was full when a message waited, and none was sent since.
+    /// True if a message was blocked by a full in-flight window and no message has been sent since.
     is_stalled: bool,
     stalls: usize,
 }
 
-/// What belongs to the present connection alone.
+/// State that belongs only to the attached connection.
 #[derive(Clone, Debug)]
 struct Link {
     receive_maximum: usize,
     aliases: OutgoingAliases,
-    /// Answers that waited for an earlier link or for a commit: at most one for each packet identifier, each way.
+    /// Responses that were waiting for a dispatch from an earlier connection or for a commit. There is at most one per
+    /// packet identifier and direction.
     answers: VecDeque<Outgoing>,
 }
 
-/// What a connection brings to its session.
+/// The parameters with which a connection attaches to its session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LinkTerms {
-    /// Session expiry in force, in seconds.
+    /// Effective session expiry in seconds.
     pub session_expiry_s: u32,
-    /// QoS 1 and 2 messages that may be under way to the client.
+    /// Maximum number of in-flight QoS 1 and 2 messages to the client.
     pub receive_maximum: u16,
-    /// Topic aliases the client takes.
+    /// Maximum number of topic aliases that the client accepts.
     pub topic_alias_maximum: u16,
 }
 
 impl Session {
-    /// A session for one connection to an inbox.
+    /// Creates the session state for one connection that is attached to an inbox.
     #[must_use]
     pub fn with_inbox(start: InboxStart, expiry_s: u32) -> Self {
         let inbox = Some(Box::new(InboxCursor::new(&start)));
         Session { expiry_s, inbox, inbound: Inbound::restore(start.accepted), ..Session::default() }
     }
 
-    /// How far it is in its inbox.
+    /// Returns the session's inbox cursor, if it has an inbox.
     #[must_use]
     pub fn inbox(&self) -> Option<&InboxCursor> {
         self.inbox.as_deref()
     }
 
-    /// Takes what the inbox has below `next`, by number; `None` stands for a PUBREL. The reader bounds how much that is.
+    /// Queues the inbox items with numbers below `next`. An item without a delivery is a PUBREL. The caller must limit
+    /// the number of items.
     pub fn take_from_inbox(&mut self, items: Vec<(u64, Option<Delivery>)>, next: u64) {
         for (number, delivery) in items {
             self.release_held(number);
@@ -91,18 +92,19 @@ impl Session {
         self.release_held(next);
     }
 
-    /// QoS 0 messages from now on wait behind what the inbox holds now. [`Self::resolve_barriers`] must follow.
+    /// Makes later QoS 0 messages wait for the messages that are in the inbox now. The caller must then call
+    /// [`Self::resolve_barriers`].
     pub fn place_barrier(&mut self) {
         self.barriers.get_or_insert_default().place();
     }
 
-    /// How many barriers were placed so far.
+    /// Returns the number of barriers placed so far.
     #[must_use]
     pub fn barriers_placed(&self) -> u64 {
         self.barriers.as_ref().map_or(0, |barriers| barriers.placed())
     }
 
-    /// After the first `placed` barriers, the inbox was seen to end at this number.
+    /// Resolves the first `placed` barriers. `end` is the end of the inbox as observed after they were placed.
     pub fn resolve_barriers(&mut self, placed: u64, end: u64) {
         if let (Some(barriers), Some(inbox)) = (&mut self.barriers, &self.inbox) {
             barriers.resolve(placed, end);
@@ -116,26 +118,27 @@ impl Session {
         }
     }
 
-    /// The inbox bounds unreported messages by their count, so one that stays unacknowledged does not stop the others.
+    /// Records that the inbox limits unreported messages by count, so that one unacknowledged message does not block
+    /// the others.
     pub fn bound_unreported_by_count(&mut self) {
         if let Some(inbox) = &mut self.inbox {
             inbox.bound_by_count();
         }
     }
 
-    /// What its inbox has not heard yet.
+    /// Takes the progress that has not been reported to the inbox yet.
     pub fn take_report(&mut self) -> Option<Report> {
         self.inbox.as_mut().map(|inbox| inbox.take_report())
     }
 
-    /// The packets that waited for this report may go.
+    /// Releases the packets that were waiting for this report to be committed.
     pub fn report_committed(&mut self, report: &Report) {
         if let (Some(inbox), Some(link)) = (&mut self.inbox, &mut self.link) {
             inbox.committed(report, &mut link.answers);
         }
     }
 
-    /// A connection serves the session from now on, in place of the one before.
+    /// Attaches a connection to the session, replacing any previous one.
     pub fn attach(&mut self, terms: LinkTerms) {
         if self.link.is_some() {
             self.detach();
@@ -149,20 +152,19 @@ impl Session {
         }));
     }
 
-    /// The connection is over.
+    /// Detaches the connection and drops the queued QoS 0 messages.
     pub fn detach(&mut self) {
         self.link = None;
         self.queue.forget_qos_0();
         self.inbound.end_link();
     }
 
-    /// A connection serves it.
     #[must_use]
     pub fn is_attached(&self) -> bool {
         self.link.is_some()
     }
 
-    /// Seconds it is kept after its connection; 0: it ends with it.
+    /// Returns how many seconds the session outlives its connection.
     #[must_use]
     pub fn expiry_s(&self) -> u32 {
         self.expiry_s
@@ -172,36 +174,37 @@ impl Session {
         self.expiry_s = expiry_s;
     }
 
-    /// Messages that wait or are under way.
+    /// Returns the number of queued and in-flight messages.
     #[must_use]
     pub fn messages(&self) -> usize {
         self.queue.len() + self.window.len()
     }
 
-    /// What waits to be sent, as [`Queue::filled`] counts it. Nothing counts while the client is away.
+    /// Returns the queue's usage as [`Queue::filled`] counts it, or zero if the client is offline.
     #[must_use]
     pub fn filled(&self, of_all: bool) -> Filled {
         if self.is_attached() { self.waiting(of_all) } else { Filled::default() }
     }
 
-    /// What waits to be sent, also while the client is away.
+    /// Returns the queue's usage, even if the client is offline.
     #[must_use]
     pub fn waiting(&self, of_all: bool) -> Filled {
         self.queue.filled(of_all)
     }
 
-    /// The verdict of a QoS 2 message of the client is not in, so that nobody can say yet whether it is received.
+    /// Returns true if a QoS 2 message from the client is still being dispatched, so that it is not yet known whether
+    /// it was accepted.
     #[must_use]
     pub fn is_handing_on(&self) -> bool {
         self.inbound.is_handing_on()
     }
 
-    /// From now on new QoS 2 messages of the client get no answer, so it sends them again on its next connection.
+    /// Stops responding to new QoS 2 messages, so that the client resends them on its next connection.
     pub fn begin_no_handshakes(&mut self) {
         self.inbound.is_closing = true;
     }
 
-    /// The client has begun a QoS 2 handshake that still lacks its PUBCOMP.
+    /// Returns true if the client has started a QoS 2 handshake whose PUBCOMP has not been sent.
     #[must_use]
     pub fn has_open_handshakes(&self) -> bool {
         self.inbound.is_handing_on()
@@ -210,13 +213,13 @@ impl Session {
             || self.link.iter().flat_map(|link| &link.answers).any(|answer| matches!(answer, Outgoing::PubComp(..)))
     }
 
-    /// Messages wait that were not sent yet.
+    /// Returns true if there are messages that have not been sent yet.
     #[must_use]
     pub fn has_waiting(&self) -> bool {
         self.queue.front().is_some()
     }
 
-    /// The shared subscriptions of the messages that wait or are not acknowledged yet, one for each message.
+    /// Returns the shared subscription of each queued or unacknowledged message that has one.
     pub fn shared(&self) -> impl Iterator<Item = &Arc<str>> {
         let under_way = self.window.iter().filter_map(|one| match &one.stage {
             Stage::Published(delivery) => delivery.group.as_ref(),
@@ -225,7 +228,7 @@ impl Session {
         under_way.chain(self.queue.iter().filter_map(|delivery| delivery.group.as_ref()))
     }
 
-    /// Takes a message for the client; with an inbox, only one of QoS 0.
+    /// Queues a message for the client. A session with an inbox accepts only QoS 0 messages this way.
     pub fn offer(&mut self, delivery: Delivery, limits: QueueLimits, now: BootTime) -> Offered {
         let is_kept = if delivery.qos == QoS::AtMostOnce { self.link.is_some() } else { self.inbox.is_none() };
         if !is_kept {
@@ -240,16 +243,17 @@ impl Session {
         self.queue.offer(delivery, limits)
     }
 
-    /// Drops the oldest waiting messages until this one fits, and returns how many. QoS 0 messages go first, and a QoS 0
-    /// message displaces no others.
+    /// Evicts the oldest queued messages until this one fits, and returns how many were evicted. QoS 0 messages are
+    /// evicted first, and a QoS 0 message never evicts QoS 1 or 2 messages.
     pub fn drop_oldest_for(&mut self, delivery: &Delivery, limits: QueueLimits) -> usize {
         let is_held = self.barriers.as_ref().is_some_and(|barriers| !barriers.is_empty());
         let is_kept = if delivery.qos == QoS::AtMostOnce { self.link.is_some() } else { self.inbox.is_none() };
         if is_kept && !is_held { self.queue.drop_oldest_for(delivery, limits) } else { 0 }
     }
 
-    /// The next packet for the client, if its link can take one: first what an earlier link left, then what waits.
-    /// Messages are taken strictly in order, so while the client's Receive Maximum is used up those of QoS 0 wait too.
+    /// Returns the next packet that may be sent: first responses and resends from an earlier connection, then queued
+    /// messages. Messages are sent strictly in order, so a message that is blocked by the client's Receive Maximum also
+    /// blocks later QoS 0 messages.
     pub fn next_outgoing(&mut self, now: BootTime) -> Option<Outgoing> {
         let link = self.link.as_deref_mut()?;
         if let Some(answer) = link.answers.pop_front() {
@@ -291,7 +295,7 @@ impl Session {
             let next = self.queue.front()?;
             let is_numbered = next.qos != QoS::AtMostOnce;
             let dup = is_numbered && inbox.repeats();
-            // The client may hold the identifier of a QoS 2 message until its PUBREL.
+            // Resend a QoS 2 message even if it has expired: the client may hold its identifier until PUBREL.
             if next.has_expired(now) && !(dup && next.qos == QoS::ExactlyOnce) {
                 self.queue.pop();
                 self.expired += 1;
@@ -319,8 +323,8 @@ impl Session {
         }
     }
 
-    /// A PUBLISH of [`Session::next_outgoing`] is larger than the client takes: it is as if it had been acknowledged
-    /// (MQTT-3.1.2-25).
+    /// Discards a PUBLISH from [`Session::next_outgoing`] that exceeds the client's Maximum Packet Size, as if the
+    /// client had acknowledged it (MQTT-3.1.2-25).
     pub fn not_sent(&mut self, publish: &OutgoingPublish) {
         if let (Some(link), Some(alias)) = (self.link.as_deref_mut(), publish.alias) {
             link.aliases.not_sent(alias);
@@ -333,17 +337,18 @@ impl Session {
         }
     }
 
-    /// Messages that expired unsent since this was asked last.
+    /// Returns the number of messages that expired in the queue since the last call.
     pub fn take_expired(&mut self) -> usize {
         std::mem::take(&mut self.expired)
     }
 
-    /// How often messages began to wait for acknowledgements, since this was asked last.
+    /// Returns how often a full in-flight window blocked sending since the last call.
     pub fn take_stalls(&mut self) -> usize {
         std::mem::take(&mut self.stalls)
     }
 
-    /// The verdict of a QoS 2 publish came after its connection had ended. True when a packet is to be sent now.
+    /// Finishes the dispatch of a QoS 2 publish after its connection has ended. Returns true if a PUBREC is now ready
+    /// to send.
     pub fn settle_late(&mut self, packet_id: NonZeroU16, accepted: bool) -> bool {
         let wanted = self.inbound.settle_late(packet_id, accepted);
         match self.link.as_deref_mut() {
@@ -356,8 +361,9 @@ impl Session {
         }
     }
 
-    /// The session is over: its messages that came by shared subscriptions and that the client never acknowledged, for
-    /// other members of the groups. What was begun at QoS 2 is for nobody else (MQTT-4.8.2-5): the client may have it.
+    /// Ends the session. Returns its unacknowledged messages from shared subscriptions, for delivery to other group
+    /// members. Excludes QoS 2 messages that were already sent, because the client may have received them
+    /// (MQTT-4.8.2-5).
     pub fn end(&mut self) -> Vec<Delivery> {
         let mut orphans = Vec::new();
         for one in self.window.iter() {
@@ -373,8 +379,8 @@ impl Session {
         orphans
     }
 
-    /// The session goes on elsewhere, with all but the newest messages, as many as `newest`: of those, what came by shared
-    /// subscriptions, for other members of the groups.
+    /// Ends the local copy of a session that has moved to another node. The last `newest` messages were queued after
+    /// the export; returns those that came from shared subscriptions, for delivery to other group members.
     pub fn end_here(&mut self, newest: usize) -> Vec<Delivery> {
         let known = self.queue.len().saturating_sub(newest);
         let orphans = self.queue.iter().skip(known).filter(|delivery| delivery.group.is_some()).cloned().collect();
@@ -386,7 +392,7 @@ impl Session {
         self.inbound.arrive(packet_id, publish, most)
     }
 
-    /// Returns true if the PINGRESP follows a commit.
+    /// Returns true if the PINGRESP is deferred until an inbox report is committed.
     pub(crate) fn defer_ping(&mut self) -> bool {
         self.inbox.as_mut().is_some_and(|inbox| inbox.defer_ping())
     }
@@ -405,7 +411,7 @@ impl Session {
         }
     }
 
-    /// The answer to a PUBREL, unless that waits for a commit.
+    /// Handles PUBREL and returns the PUBCOMP, or `None` if the PUBCOMP must wait for a commit.
     pub(crate) fn pubrel(&mut self, packet_id: NonZeroU16) -> Option<Outgoing> {
         let awaited = self.inbound.release(packet_id);
         let waits = self.inbox.as_mut().is_some_and(|inbox| inbox.pubrel(packet_id, awaited));

@@ -1,5 +1,5 @@
-//! A session as it travels: to another node on takeover, or to a store. Times are what is left of them, since clocks of
-//! different machines do not compare.
+//! The serialized form of a session, for transfer to another node on takeover or to a store. Times are remaining
+//! durations, because clocks on different machines are not comparable.
 
 use crate::{
     Delivery, Session,
@@ -17,67 +17,64 @@ use std::{
     sync::Arc,
 };
 
-/// A session without its link and without its subscriptions, which the broker keeps.
+/// A session without its connection and without its subscriptions, which the broker stores.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SessionState {
-    /// Seconds it is kept after its connection.
+    /// How many seconds the session outlives its connection.
     pub expiry_s: u32,
-    /// What waits, in order.
+    /// The queued messages, in order.
     pub queue: Vec<StoredDelivery>,
-    /// What is under way to the client, in the order of sending.
+    /// The in-flight messages to the client, in the order they were sent.
     pub under_way: Vec<StoredUnderWay>,
-    /// Where packet identifiers go on.
+    /// The sequence number from which the next packet identifier is derived.
     pub next_sequence: u64,
-    /// Identifiers of QoS 2 messages of the client that must not be handed on again.
+    /// Identifiers of the client's QoS 2 messages that must not be dispatched again.
     pub received: Vec<NonZeroU16>,
 }
 
-/// What the first version of [`SessionState`] does not say of its messages, in the same order. Where one is missing,
-/// nothing is known of it.
+/// Per-message data that the first version of [`SessionState`] lacks, in the same order as its messages. Missing
+/// entries default to unknown.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SessionMarks {
-    /// Of what waits.
+    /// One entry per queued message.
     pub queue: Vec<DeliveryMark>,
-    /// Of what is under way to the client.
+    /// One entry per in-flight message to the client.
     pub under_way: Vec<DeliveryMark>,
 }
 
-/// What a message is known by, and whom it concerns if its session ends.
+/// A message's id, and the shared subscription to return it to if the session ends.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DeliveryMark {
-    /// As in [`Delivery`].
+    /// See [`Delivery::id`].
     pub id: u64,
-    /// The shared subscription that it came by, by its whole filter.
+    /// The full filter of the shared subscription that delivered the message.
     pub group: Option<Arc<str>>,
 }
 
-/// A message that waits.
+/// The serialized form of a [`Delivery`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoredDelivery {
-    /// The message.
     pub message: Arc<Message>,
-    /// QoS of the delivery.
     pub qos: QoS,
-    /// RETAIN flag of the delivery.
     pub retain: bool,
-    /// Subscription identifiers.
     pub subscription_ids: Vec<NonZeroU32>,
-    /// What is left of its expiry, in milliseconds.
+    /// The remaining message expiry in milliseconds.
     pub expires_in_ms: Option<u64>,
 }
 
-/// A message under way.
+/// The serialized form of an in-flight message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoredUnderWay {
-    /// Determines its packet identifier and its place.
+    /// Determines the message's packet identifier and its order.
     pub sequence: u64,
-    /// The message; absent when PUBREL was sent.
+    /// `None` once PUBREL was sent.
     pub delivery: Option<StoredDelivery>,
 }
 
 impl Session {
-    /// What another node needs to go on with this session. Not to be asked while [`Session::is_handing_on`]: a message of
-    /// the client whose verdict is not in would be taken for a new one there.
+    /// Exports the state that another node needs to resume this session. Do not call this while
+    /// [`Session::is_handing_on`] is true: the other node would treat a resend of the message being dispatched as a new
+    /// message.
     #[must_use]
     pub fn export(&self, now: BootTime) -> (SessionState, SessionMarks) {
         let kept = self.queue.iter().filter(|delivery| delivery.qos != QoS::AtMostOnce && !delivery.has_expired(now));
@@ -96,8 +93,8 @@ impl Session {
         (state, marks)
     }
 
-    /// Goes on with a session of another node. What is beyond the bounds of this node's queues is left out, newest
-    /// first; how many.
+    /// Resumes a session that another node exported. Drops the newest messages that exceed this node's queue limits,
+    /// and also returns how many were dropped.
     #[must_use]
     pub fn import(state: SessionState, marks: SessionMarks, limits: QueueLimits, now: BootTime) -> (Session, usize) {
         let mut session = Session::default();
@@ -117,9 +114,9 @@ impl Session {
 }
 
 impl Session {
-    /// Puts what was collected for the client on its new node behind what the old node had. Where both took the same
-    /// QoS 2 message, the client gets it once; one of QoS 1 it may get twice. What does not fit is left out, newest first;
-    /// how many.
+    /// Appends the messages that the new node collected for the client after those from the old node. A QoS 2 message
+    /// that both nodes queued is delivered once; a QoS 1 message may be delivered twice. Drops the newest messages that
+    /// do not fit, and returns how many were dropped.
     pub fn append(&mut self, collected: &Session, limits: QueueLimits) -> usize {
         let mut known: Vec<&Delivery> = Vec::new();
         let mut left_out = 0;

@@ -1,23 +1,24 @@
-//! The QoS 1 and 2 messages sent to a client and not fully acknowledged, in the order in which they were first sent.
+//! The QoS 1 and 2 messages that were sent to a client and are not fully acknowledged, in the order they were first
+//! sent.
 //!
-//! Packet identifiers are handed out in turn: each message has a sequence number that only grows, and its identifier is
-//! that number folded into 1 to 65 535. So two identifiers can only be the same when their numbers lie a whole turn
-//! apart, and as long as the oldest message is younger than that, no look-up is needed.
+//! Each message has an increasing sequence number, and its packet identifier is that number wrapped into the range 1 to
+//! 65 535. Two identifiers collide only if their sequence numbers differ by a multiple of 65 535, so no collision check
+//! is needed while the oldest message is closer than that.
 
 use crate::{Delivery, Outgoing, OutgoingPublish, ReasonCode};
 use rollcall_types::{BootTime, QoS};
 use std::{collections::VecDeque, num::NonZeroU16};
 
-/// Packet identifiers there are.
+/// The number of distinct packet identifiers.
 pub(crate) const IDENTIFIERS: u64 = 65_535;
 
-/// Most messages under way to one client, whatever its Receive Maximum.
+/// Maximum number of in-flight messages to one client, even if its Receive Maximum is higher.
 pub(crate) const WINDOW_MAX: usize = 1024;
 
-/// No window of ours comes so far; what a peer sends may say anything.
+/// Caps sequence numbers imported from a peer, which may be corrupt. A valid window never reaches this value.
 const SEQUENCE_MAX: u64 = u64::MAX / 2;
 
-/// An emptied window of more room than this is given back.
+/// A window with a larger capacity frees its buffer when it becomes empty.
 const KEPT_CAPACITY: usize = 8;
 
 #[derive(Clone, Debug, Default)]
@@ -25,7 +26,7 @@ pub(crate) struct Window {
     under_way: VecDeque<UnderWay>,
     /// Sequence number of the next message.
     next: u64,
-    /// So many, from the oldest on, were sent over the present link.
+    /// How many messages, counted from the oldest, were sent on the current connection.
     sent: usize,
 }
 
@@ -35,30 +36,30 @@ pub(crate) struct UnderWay {
     pub(crate) stage: Stage,
 }
 
-/// How far one message is.
+/// The state of one message's handshake.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
-    /// PUBLISH: PUBACK or PUBREC is awaited.
+    /// PUBLISH was sent; the broker is waiting for PUBACK or PUBREC.
     Published(Delivery),
-    /// QoS 2: PUBREL; PUBCOMP is awaited. The message itself is not needed any more.
+    /// QoS 2: PUBREL was sent; the broker is waiting for PUBCOMP and no longer needs the message.
     Released,
 }
 
-/// What an acknowledgement of the client comes to.
+/// The result of handling an acknowledgement from the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Acknowledged {
-    /// It moved a message on, and this is the answer, if any.
+    /// The acknowledgement advanced a handshake. Holds the response to send, if any.
     Done(Option<Outgoing>),
-    /// No message under way has this identifier.
+    /// No in-flight message has this identifier.
     Unknown,
-    /// The message under way with this identifier expects another packet.
+    /// The in-flight message with this identifier expects a different packet type.
     Misplaced,
 }
 
 impl Window {
     pub(crate) fn restore(mut under_way: VecDeque<UnderWay>, next: u64) -> Self {
-        // What comes from elsewhere may neither make identifiers collide nor leave no number for the next message. Whole
-        // turns are taken off, which changes no identifier; beyond that only damage reaches the maximum.
+        // Imported sequence numbers must not cause identifier collisions or overflow. Subtracting whole multiples of 65
+        // 535 changes no identifier, and after that only corrupt data can reach the maximum.
         let oldest = under_way.iter().map(|one| one.sequence).chain([next]).min().unwrap_or(next);
         let turns = oldest - oldest % IDENTIFIERS;
         let within = |sequence: u64| sequence.saturating_sub(turns).min(SEQUENCE_MAX);
@@ -79,7 +80,7 @@ impl Window {
         self.under_way.len()
     }
 
-    /// The link is new: everything under way is to be sent again, in order.
+    /// Starts a new connection, on which all in-flight messages must be resent in order.
     pub(crate) fn begin_link(&mut self) {
         self.sent = 0;
         if self.under_way.is_empty() {
@@ -87,8 +88,8 @@ impl Window {
         }
     }
 
-    /// What was sent over an earlier link and not over this one, next in order; PUBREL at any time, a message while
-    /// fewer than `most` are under way on this link.
+    /// Returns the next packet from an earlier connection that must be resent. A PUBREL is always allowed; a PUBLISH
+    /// only while fewer than `most` messages are in flight on this connection.
     pub(crate) fn send_again(&mut self, most: usize, now: BootTime) -> Option<Outgoing> {
         let next = self.under_way.get(self.sent)?;
         let packet_id = packet_id(next.sequence);
@@ -103,12 +104,12 @@ impl Window {
         Some(outgoing)
     }
 
-    /// Everything under way was sent over this link, and one more may be.
+    /// Returns true if nothing remains to be resent and another message may be in flight.
     pub(crate) fn has_room(&self, most: usize) -> bool {
         self.sent == self.under_way.len() && self.sent < most.min(WINDOW_MAX)
     }
 
-    /// A new message goes out: its packet identifier.
+    /// Adds a new in-flight message and returns its packet identifier.
     pub(crate) fn send_new(&mut self, delivery: Delivery) -> NonZeroU16 {
         let sequence = self.free_sequence();
         self.next = sequence + 1;
@@ -121,7 +122,7 @@ impl Window {
         let mut sequence = self.next;
         let oldest = self.under_way.front().map_or(sequence, |oldest| oldest.sequence);
         if sequence.saturating_sub(oldest) >= IDENTIFIERS {
-            // WINDOW_MAX is far below IDENTIFIERS, so one is free.
+            // `WINDOW_MAX` is far below `IDENTIFIERS`, so a free identifier always exists.
             while self.under_way.iter().any(|one| packet_id(one.sequence) == packet_id(sequence)) {
                 sequence += 1;
             }
@@ -156,7 +157,8 @@ impl Window {
         }
     }
 
-    /// `refused`: the client did not take the message, which ends its way (MQTT 5.0, 4.3.3).
+    /// Handles PUBREC. If `refused` is true, the client rejected the message, which ends the handshake (MQTT 5.0,
+    /// 4.3.3).
     pub(crate) fn pubrec(&mut self, id: NonZeroU16, refused: bool) -> Acknowledged {
         let Some(place) = self.place(id) else { return Acknowledged::Unknown };
         match &self.under_way[place].stage {
@@ -180,7 +182,7 @@ impl Window {
         }
     }
 
-    /// The message cannot be sent to this client at all.
+    /// Removes a message that cannot be sent to this client.
     pub(crate) fn give_up(&mut self, id: NonZeroU16) {
         if let Some(place) = self.place(id) {
             self.remove(place);

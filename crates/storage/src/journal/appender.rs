@@ -1,8 +1,8 @@
-//! The end of the journal: one atomic, durable write after the other, and the compaction that goes with them.
+//! Appends atomic, durable writes to the journal and compacts it.
 //!
-//! Only the oldest segment is ever deleted, so no record outlives the one that replaced it. Its live records are first
-//! copied to the end, some with each write. Then a commit repeats the marks of all groups and names the next segment as
-//! the first. Only then the file goes.
+//! Only the oldest segment is ever deleted, so no record outlives the one that replaced it. Compaction first copies
+//! that segment's live records to the end of the journal, a few with each write. A commit then repeats the log metadata
+//! of all groups and names the next segment as the first. Only then is the file deleted.
 
 use crate::{
     config::StoreConfig,
@@ -25,48 +25,48 @@ use std::{
     sync::Arc,
 };
 
-/// Bytes that compaction copies with one write, beside twice the write's own: so it outruns any load.
+/// With each write, compaction copies this many bytes plus twice the size of the write, so it keeps up with any load.
 const COPY_BYTES: u64 = 512 << 10;
 
-/// Zeros behind a small write that makes the file longer. A sync that changes no length spares the file system a commit
-/// of its own, which takes several times as long.
+/// Zero padding after a small write that extends the file. Later writes then leave the file length unchanged, so their
+/// syncs avoid a file system metadata commit, which takes several times as long.
 const PADDING_BYTES: u64 = 128 << 10;
 
-/// A larger write is not padded: too few of its kind would fit.
+/// Larger writes are not padded, because too few of them would fit into the padding.
 const PADDED_WRITE_BYTES_MAX: u64 = PADDING_BYTES / 8;
 
-/// Room for the heads and marks of a usual write.
+/// Buffer space reserved for the record headers and log metadata of a typical write.
 const HEADS_BYTES: usize = 4096;
 
-/// What the commits so far add up to.
+/// The state of the journal after all commits so far.
 #[derive(Default)]
 pub(crate) struct Contents {
     pub(crate) index: Arc<Mutex<Index>>,
     pub(crate) marks: BTreeMap<GroupId, Mark>,
-    /// Where the last commit of each segment ends.
+    /// The offset at which each segment's last commit ends, by segment number.
     pub(crate) ends: BTreeMap<u64, u64>,
-    /// Of the last commit; 0 before the first.
+    /// The sequence number of the last commit; 0 before the first.
     pub(crate) sequence: u64,
     pub(crate) first_segment: u64,
 }
 
-/// The only writer of the journal's files. After an error it must not be used again.
+/// The only writer of the journal's files. It must not be used again after an error.
 pub(crate) struct Appender {
     pub(crate) contents: Contents,
     pub(crate) witness: Witness,
     folder: Folder,
     config: StoreConfig,
     last: Arc<Segment>,
-    /// Of the last segment, padding included.
+    /// The size of the active segment, including padding.
     file_bytes: u64,
-    /// Groups whose marks the next write has to carry.
+    /// Groups whose log metadata must be included in the next write.
     changed: BTreeSet<GroupId>,
-    /// What is still to be copied out of the first segment, the lowest offset last.
+    /// Records that compaction still has to copy from the oldest segment, sorted by descending offset.
     to_copy: Vec<(u64, Key)>,
 }
 
 impl Appender {
-    /// `last` ends with its last commit.
+    /// The segment `last` must already be truncated to the end of its last commit.
     pub(crate) fn new(
         folder: Folder,
         witness: Witness,
@@ -78,13 +78,13 @@ impl Appender {
         Appender { contents, witness, folder, config, last, file_bytes, changed: BTreeSet::new(), to_copy: Vec::new() }
     }
 
-    /// A group's mark, as the next write will store it.
+    /// Returns a group's log metadata for modification. The next write stores it.
     pub(crate) fn mark(&mut self, group: GroupId) -> &mut Mark {
         self.changed.insert(group);
         self.contents.marks.entry(group).or_default()
     }
 
-    /// Whether a write would bring the end of the first segment nearer.
+    /// Returns true if the oldest segment should be compacted or deleted. Each write advances that work.
     pub(crate) fn is_compacting(&self) -> bool {
         let Contents { index, ends, first_segment, .. } = &self.contents;
         let index = index.lock();
@@ -92,12 +92,13 @@ impl Appender {
         *first_segment < self.last.number && (!index.is_live(*first_segment) || ends.values().sum::<u64>() > allowed)
     }
 
-    /// Makes the values and the changed marks durable and readable, with one sync. Returns the bytes written.
+    /// Writes the values and the changed log metadata with one sync, then makes them readable. Returns the bytes
+    /// written.
     pub(crate) fn commit(&mut self, values: Vec<(Key, Bytes)>) -> io::Result<u64> {
-        // Copies first: a new value under the same key has to win.
+        // Compacted records come first, so that a new value with the same key replaces them.
         let mut all = self.compact(values.iter().map(|(_, body)| body.len() as u64).sum())?;
         all.extend(values);
-        let start = self.next_offset().map_err(|error| disk("beginning a segment of the journal", &error))?;
+        let start = self.next_offset().map_err(|error| disk("creating a journal segment", &error))?;
         let mut buffer = Vec::with_capacity(HEADS_BYTES + all.iter().map(|(_, body)| body.len()).sum::<usize>());
         let mut located = Vec::with_capacity(all.len());
         for (key, body) in all {
@@ -130,7 +131,7 @@ impl Appender {
         Ok(bytes)
     }
 
-    /// Deletes the segments that a commit has given up.
+    /// Deletes the segments before the first segment named by the last commit.
     pub(crate) fn delete_retired(&mut self) -> io::Result<()> {
         let Contents { ends, first_segment, .. } = &mut self.contents;
         while let Some(retired) = ends.first_entry().filter(|first| *first.key() < *first_segment) {
@@ -144,7 +145,7 @@ impl Appender {
         self.witness.sync().map_err(|error| disk("syncing the witness", &error))
     }
 
-    /// The step of compaction that goes with a write of so many bytes. Returns the records to write again.
+    /// Runs the compaction step for a write of `new_bytes`. Returns the live records that must be rewritten.
     fn compact(&mut self, new_bytes: u64) -> io::Result<Vec<(Key, Bytes)>> {
         let mut copies = Vec::new();
         if !self.is_compacting() {
@@ -174,7 +175,7 @@ impl Appender {
         Ok(copies)
     }
 
-    /// Where the next write begins: in a new segment, if the last is full.
+    /// Returns the offset of the next write. Starts a new segment if the active one is full.
     fn next_offset(&mut self) -> io::Result<u64> {
         let end = self.contents.ends.get(&self.last.number).copied().unwrap_or(0);
         if end < self.config.segment_bytes.max(1) {
@@ -199,7 +200,7 @@ impl Appender {
     fn write(&mut self, start: u64, mut buffer: Vec<u8>) -> io::Result<()> {
         let end = start + buffer.len() as u64;
         if end > self.file_bytes && end - start <= PADDED_WRITE_BYTES_MAX {
-            // A full segment ends with a commit, never with zeros.
+            // A full segment must end with a commit, not with padding.
             let padding = PADDING_BYTES.min(self.config.segment_bytes.saturating_sub(end));
             buffer.extend_from_slice(&vec![0; padding as usize]);
         }

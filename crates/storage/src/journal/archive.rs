@@ -1,5 +1,5 @@
-//! What an inbox group asks of its log beyond openraft's traits: entries whether purged or not, and excerpts of them.
-//! The log of any other group has no archive.
+//! Log operations that inbox groups need in addition to openraft's traits: reading purged entries and storing excerpts.
+//! Other groups have no archive.
 
 use crate::{
     journal::record::Key,
@@ -10,24 +10,24 @@ use bytes::Bytes;
 use std::io;
 use tokio::sync::oneshot;
 
-/// What is kept of an entry.
+/// The stored form of a log entry: either the complete entry or its excerpt.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Kept {
-    /// All of it.
     Entry(Entry),
-    /// What [`LogStore::save_excerpts`] was last given for it.
+    /// The bytes last passed to [`LogStore::save_excerpts`] for this entry.
     Excerpt(Bytes),
 }
 
 impl LogStore {
-    /// The excerpt of an entry, else the entry, even a purged one. `None` once it is released.
+    /// Returns the entry's excerpt if there is one, otherwise the entry, even if it is purged. Returns `None` if it has
+    /// been released from the archive.
     ///
     /// # Errors
-    /// When the store has failed, or fails now because the record is damaged.
+    /// Fails if the store has failed. A damaged record also marks the store as failed.
     pub async fn read_kept(&self, index: u64) -> io::Result<Option<Kept>> {
         self.shared.health.check()?;
         let Some(journal) = &self.journal else { return Ok(None) };
-        // Memory first: an entry leaves it only once the journal's index has it.
+        // Check the cache first: an entry is evicted only after it has been added to the journal's index.
         let cached = self.group.view().cache.read(index..index.saturating_add(1), None).next();
         let [excerpt, entry] = [true, false].map(|is_excerpt| Key { group: self.group.id, index, is_excerpt });
         let location = {
@@ -43,37 +43,37 @@ impl LogStore {
         Ok(Some(read.inspect_err(|error| self.shared.health.fail(&error.clone().into()))?))
     }
 
-    /// Keeps excerpts by the indexes of their entries, which the log need not have. Returns when they and all earlier
-    /// writes of the group are durable.
+    /// Stores excerpts under the log indexes of their entries. The log does not have to contain those entries. Returns
+    /// once the excerpts and all earlier writes of the group are durable.
     ///
     /// # Errors
-    /// When one is larger than [`ENTRY_BYTES_MAX`], or the store has failed or is closed.
+    /// Fails if an excerpt is larger than [`ENTRY_BYTES_MAX`], or if the store has failed or is closed.
     pub async fn save_excerpts(&self, excerpts: Vec<(u64, Bytes)>) -> io::Result<()> {
         if excerpts.iter().any(|(_, body)| body.len() > ENTRY_BYTES_MAX) {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "an excerpt is larger than any entry"));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "an excerpt exceeds the maximum log entry size"));
         }
         let permit = self.room(excerpts.iter().map(|(_, body)| body.len()).sum()).await?;
         let (done, waiting) = oneshot::channel();
-        // A refused push drops the sender, which ends the waiting.
+        // If the queue is closed, the sender is dropped and the wait below returns an error.
         drop(self.push(OpKind::Excerpts { excerpts, done }, permit));
         self.durable(waiting).await
     }
 
-    /// Whether an excerpt of this entry is durable.
+    /// Returns true if a durable excerpt of this entry exists.
     #[must_use]
     pub fn has_excerpt(&self, index: u64) -> bool {
         let key = Key { group: self.group.id, index, is_excerpt: true };
         self.journal.as_ref().is_some_and(|journal| journal.index.lock().get(key).is_some())
     }
 
-    /// The purged entries of which something is kept, ascending from an index, each with its bytes on disk.
+    /// Returns the log index and size on disk of up to `most` archived entries, in ascending order starting at `from`.
     #[must_use]
     pub fn archived(&self, from: u64, most: usize) -> Vec<(u64, u64)> {
         self.journal.as_ref().map_or_else(Vec::new, |journal| journal.index.lock().archived(self.group.id, from, most))
     }
 
-    /// Gives up what is kept of these purged entries. Nothing is written: until its segment is deleted, a restart brings
-    /// it back.
+    /// Removes purged entries from the archive. This changes only memory, so after a restart they reappear unless their
+    /// segment has been deleted.
     pub fn release(&self, indexes: &[u64]) {
         if let Some(journal) = &self.journal {
             journal.index.lock().release(self.group.id, indexes);

@@ -1,5 +1,5 @@
-//! Which durable records of the journal are live, and where they are. In memory only: recovery builds it from the
-//! commits just as the writer does.
+//! The in-memory index of the journal's live records and their locations. Recovery rebuilds it by replaying the
+//! commits.
 
 use crate::{
     journal::{record::Key, segment::Location},
@@ -21,11 +21,11 @@ struct Records {
     log: BTreeMap<u64, Location>,
     /// Purged entries, and excerpts.
     archive: BTreeMap<u64, Location>,
-    /// One past the last purged entry.
+    /// The index after the last purged entry.
     purged_end: u64,
 }
 
-/// Bytes of live records, of each segment that has any.
+/// The total size of live records per segment. Segments without live records are omitted.
 #[derive(Default)]
 struct LiveBytes(BTreeMap<u64, u64>);
 
@@ -46,7 +46,7 @@ impl LiveBytes {
 }
 
 impl Index {
-    /// Takes in one durable write.
+    /// Applies one durable write to the index.
     pub(crate) fn commit(&mut self, values: Vec<(Key, Location)>, marks: &[(GroupId, Mark)]) {
         for (key, location) in values {
             let records = self.groups.entry(key.group).or_default();
@@ -60,13 +60,14 @@ impl Index {
                 self.live.subtract([truncated.remove()]);
             }
             let purged_end = extent.purged.map_or(0, |purged| purged.index.saturating_add(1));
-            // Only erasing a log moves this back.
+            // The purge position moves backwards only when the log was erased.
             if std::mem::replace(&mut records.purged_end, purged_end) > purged_end {
                 self.live.subtract(std::mem::take(&mut records.archive).into_values());
             }
             while let Some(purged) = records.log.first_entry().filter(|first| *first.key() < records.purged_end) {
                 let (index, location) = purged.remove_entry();
-                // An excerpt wins: an entry that a leader's snapshot purged may never have been committed.
+                // An excerpt takes precedence: an entry that was purged by installing a leader's snapshot may never
+                // have been committed.
                 let has_excerpt = records.archive.get(&index).is_some_and(|kept| kept.is_excerpt);
                 self.live.subtract(if has_excerpt { Some(location) } else { records.archive.insert(index, location) });
             }
@@ -79,7 +80,7 @@ impl Index {
         found.find(|location| location.is_excerpt == key.is_excerpt)
     }
 
-    /// Index and bytes of what is kept of purged entries, from an index on.
+    /// Returns the log index and size of up to `most` archived entries, starting at `from`.
     pub(crate) fn archived(&self, group: GroupId, from: u64, most: usize) -> Vec<(u64, u64)> {
         let Some(records) = self.groups.get(&group) else { return Vec::new() };
         let purged = records.archive.range(from.min(records.purged_end)..records.purged_end);
@@ -92,7 +93,7 @@ impl Index {
         }
     }
 
-    /// Releases the whole archive of a group, with the excerpts of a snapshot that was never installed.
+    /// Releases a group's entire archive, including excerpts from a snapshot that was never installed.
     pub(crate) fn release_all(&mut self, group: GroupId) {
         if let Some(records) = self.groups.get_mut(&group) {
             self.live.subtract(std::mem::take(&mut records.archive).into_values());
@@ -111,7 +112,7 @@ impl Index {
         self.live.0.contains_key(&segment)
     }
 
-    /// The live records of a segment, with their offsets. Looks at all records.
+    /// Returns the offset and key of each live record in a segment. Scans the entire index.
     pub(crate) fn keys_in(&self, segment: u64) -> Vec<(u64, Key)> {
         let mut keys = Vec::new();
         for (&group, records) in &self.groups {

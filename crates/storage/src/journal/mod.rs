@@ -1,7 +1,7 @@
-//! The journal: the logs of all inbox groups of a node, in segment files that only grow at their end.
+//! The journal: the Raft logs of all inbox groups of a node, stored in append-only segment files.
 //!
-//! The log is the only store of a message. So a purged entry stays readable, in the group's *archive*, until its group
-//! releases it or replaces it with an *excerpt*: the part that is still needed.
+//! Message payloads are stored only in the log. A purged entry therefore stays readable in the group's *archive* until
+//! the group releases it or replaces it with an *excerpt*, which holds only the messages that are still needed.
 //!
 //! Start reading at `record`, then `appender`.
 

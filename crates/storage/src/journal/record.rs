@@ -1,5 +1,6 @@
-//! The stored form of the journal. A record is its length (4 bytes, little-endian) and an [`envelope`](crate::envelope)
-//! around a head and a body. The checksum covers the data directory, the segment and the offset, too.
+//! The journal's on-disk format. A record is a length (4 bytes, little-endian) followed by an
+//! [`envelope`](crate::envelope) that contains a header and a body. The checksum also covers the data directory id, the
+//! segment number and the offset.
 //!
 //! Records count only once a [`Commit`] follows them, which makes one write atomic over all groups.
 
@@ -13,23 +14,22 @@ use rollcall_types::GroupId;
 use serde::{Deserialize, Serialize};
 use std::io;
 
-/// Bytes of the length before each record.
+/// Size of the length prefix of each record.
 pub(crate) const LENGTH_BYTES: usize = 4;
 
-/// The largest record: the largest body, and room for its head. A greater length is damage.
+/// The maximum record size: the largest body plus its header. A larger length prefix indicates corruption.
 pub(crate) const RECORD_BYTES_MAX: usize = ENTRY_BYTES_MAX + 64;
 
 const DOMAIN: &str = "rollcall journal";
 
-/// What a record is.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Head {
-    /// The body replaces what earlier records held under this key.
+    /// The record's body replaces any earlier value with this key.
     Value(Key),
     Commit(Commit),
 }
 
-/// Names an entry, or its excerpt.
+/// Identifies a log entry or its excerpt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Key {
     pub(crate) group: GroupId,
@@ -37,18 +37,18 @@ pub(crate) struct Key {
     pub(crate) is_excerpt: bool,
 }
 
-/// The end of one write.
+/// The record that ends an atomic write.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Commit {
-    /// Grows by one, so that a lost write shows.
+    /// Increases by one with each commit, so that recovery detects a lost write.
     pub(crate) sequence: u64,
-    /// Earlier segments hold nothing of use.
+    /// Segments before this one contain no live records.
     pub(crate) first_segment: u64,
-    /// Of the groups that this write changed.
+    /// The log metadata of the groups that this write changed.
     pub(crate) marks: Vec<(GroupId, Mark)>,
 }
 
-/// Where a record begins.
+/// The position at which a record starts.
 #[derive(Clone, Copy)]
 pub(crate) struct Address {
     pub(crate) directory: DirectoryId,
@@ -56,12 +56,11 @@ pub(crate) struct Address {
     pub(crate) offset: u64,
 }
 
-/// Why a record cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RecordError {
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
-    #[error("it cannot be decoded: {0}")]
+    #[error("the record cannot be decoded: {0}")]
     Malformed(#[from] postcard::Error),
 }
 
@@ -75,7 +74,7 @@ impl Address {
     }
 }
 
-/// Adds a record to `buffer`. Returns its length, which does not count [`LENGTH_BYTES`].
+/// Appends a record to `buffer`. Returns its length, excluding the length prefix.
 pub(crate) fn encode(buffer: &mut Vec<u8>, address: Address, head: &Head, body: &[u8]) -> io::Result<u32> {
     let head = postcard::to_allocvec(head).map_err(io::Error::other)?;
     let start = buffer.len();
@@ -86,17 +85,19 @@ pub(crate) fn encode(buffer: &mut Vec<u8>, address: Address, head: &Head, body: 
     Ok(length)
 }
 
-/// Head and body of what follows a length.
+/// Decodes the header and body of a record. `sealed` excludes the length prefix.
 pub(crate) fn decode(address: Address, sealed: &[u8]) -> Result<(Head, &[u8]), RecordError> {
     Ok(postcard::take_from_bytes(Place { domain: DOMAIN, at: &address.bytes() }.open(sealed)?)?)
 }
 
-/// The body of an entry's record, as the only part.
+/// Encodes a log entry as a record body. Journal entries always consist of a single part.
 pub(crate) fn encode_entry(group: GroupId, entry: &Entry) -> Result<EncodedEntry, String> {
     let body = postcard::to_allocvec(entry).map_err(|error| error.to_string())?;
     let (index, bytes) = (entry.log_id.index, body.len());
     if bytes > ENTRY_BYTES_MAX {
-        return Err(format!("entry {index} of {group} has {bytes} bytes, more than {ENTRY_BYTES_MAX}"));
+        return Err(format!(
+            "entry {index} of {group} has {bytes} bytes, which exceeds the limit of {ENTRY_BYTES_MAX}"
+        ));
     }
     Ok(EncodedEntry { index, parts: vec![body], bytes })
 }

@@ -1,7 +1,7 @@
-//! Reading the journal back at open, and refusing it unless it holds all that was acknowledged.
+//! Replays the journal at startup and rejects it unless it contains every acknowledged write.
 //!
-//! What follows the last whole commit of the last segment is a torn write, and is cut off, unless the witness knows of a
-//! later commit: then it is damage. A bad record anywhere else is damage, too. A refused journal is left as it is.
+//! Data after the last complete commit of the last segment is a torn write and is truncated, unless the witness records
+//! a later commit. That case, like a bad record anywhere else, is corruption. A rejected journal is not modified.
 
 use crate::{
     atomic_file,
@@ -22,16 +22,15 @@ use std::{
     sync::Arc,
 };
 
-/// Bytes of one read from a segment.
 const READ_BYTES: usize = 1 << 20;
 
-/// Whether the directory has any part of a journal.
+/// Returns true if the data directory contains the journal's directory or its witness.
 pub(crate) fn exists(directory: &DataDirectory) -> bool {
     let folder = Folder::new(directory.path(), directory.id());
     folder.path.exists() || folder.witness_path().exists()
 }
 
-/// Reads and checks the whole journal; creates it where there is none. Blocks on the disk.
+/// Replays and verifies the journal, or creates it if it does not exist. Blocks on disk I/O.
 pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Appender, StoreError> {
     let folder = Folder::new(directory.path(), directory.id());
     let path = folder.path.clone();
@@ -47,7 +46,7 @@ pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Ap
     for number in &numbers {
         let segment = folder.open(*number).map_err(io)?;
         let is_last = numbers.last() == Some(number);
-        // A segment gets a successor only after its last sync has succeeded.
+        // Only the last segment can have had a failed sync: a new segment is created only after a successful one.
         if is_last {
             page_cache::evict(&segment.file).map_err(io)?;
         }
@@ -61,14 +60,14 @@ pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Ap
     check_groups(&contents, &witness)?;
     let last = last.map_or_else(|| folder.create(0), Ok).map_err(io)?;
     last.file.set_len(contents.ends.get(&last.number).copied().unwrap_or(0)).map_err(io)?;
-    // After a kill the name of the file may not be durable yet.
+    // If the previous process was killed, the segment's directory entry may not be durable yet.
     last.file.sync_data().and_then(|()| atomic_file::sync_directory(&path)).map_err(io)?;
     let mut appender = Appender::new(folder, witness, contents, last, config.clone());
     appender.delete_retired().map_err(io)?;
     Ok(appender)
 }
 
-/// Adds the whole commits of a segment to `contents`.
+/// Applies the complete commits of a segment to `contents`.
 fn scan(folder: &Folder, segment: &Arc<Segment>, is_last: bool, contents: &mut Contents) -> Result<(), StoreError> {
     let io = |source: io::Error| StoreError::Io { path: folder.path_of(segment.number), source };
     let damaged = |reason: String| StoreError::Journal { path: folder.path_of(segment.number), reason };
@@ -93,25 +92,28 @@ fn scan(folder: &Folder, segment: &Arc<Segment>, is_last: bool, contents: &mut C
             }
             Ok((Head::Commit(commit), _)) => {
                 if contents.sequence != 0 && commit.sequence != contents.sequence + 1 {
-                    return Err(damaged(format!("write {} follows write {}", commit.sequence, contents.sequence)));
+                    return Err(damaged(format!(
+                        "unexpected sequence number: commit {} follows commit {}",
+                        commit.sequence, contents.sequence
+                    )));
                 }
                 contents.index.lock().commit(std::mem::take(&mut values), &commit.marks);
                 contents.marks.extend(commit.marks);
                 (contents.sequence, contents.first_segment, end) = (commit.sequence, commit.first_segment, next);
             }
             Err(RecordError::Envelope(EnvelopeError::Short | EnvelopeError::Checksum)) => break,
-            Err(error) => return Err(damaged(format!("the record at byte {offset}: {error}"))),
+            Err(error) => return Err(damaged(format!("invalid record at byte {offset}: {error}"))),
         }
         offset = next;
     }
     if !is_last && (end == 0 || end != file_bytes) {
-        return Err(damaged(format!("the record at byte {offset} is damaged or cut short")));
+        return Err(damaged(format!("the record at byte {offset} is damaged or truncated")));
     }
     contents.ends.insert(segment.number, end);
     Ok(())
 }
 
-/// Each group has come as far as it was acknowledged, and its log has no hole.
+/// Checks that each group has reached the revision recorded in the witness and that its log has no gaps.
 fn check_groups(contents: &Contents, witness: &Witness) -> Result<(), CorruptLog> {
     for (&group, &witnessed) in witness.revisions() {
         let revision = contents.marks.get(&group).map_or(0, |mark| mark.revision);

@@ -1,4 +1,4 @@
-//! The files of the journal: their names, and reading one record back.
+//! Names, creates and deletes the journal's segment files, and reads single records from them.
 
 use crate::{
     atomic_file,
@@ -17,20 +17,19 @@ use std::{
     sync::Arc,
 };
 
-/// The folder of the segments.
 pub(crate) struct Folder {
     pub(crate) path: PathBuf,
     directory: DirectoryId,
 }
 
-/// An open segment. Whoever holds it can read it, even after it is deleted.
+/// An open segment file. It remains readable through this handle after it is deleted.
 pub(crate) struct Segment {
     pub(crate) number: u64,
     pub(crate) file: File,
     directory: DirectoryId,
 }
 
-/// Where the record of an entry or an excerpt is.
+/// The position and size of the record that stores an entry or an excerpt.
 #[derive(Clone)]
 pub(crate) struct Location {
     pub(crate) segment: Arc<Segment>,
@@ -44,7 +43,7 @@ impl Folder {
         Folder { path: data.join("journal"), directory }
     }
 
-    /// Beside the folder, so that the loss of either shows.
+    /// The witness is stored outside the segment directory, so that losing either of them is detected.
     pub(crate) fn witness_path(&self) -> PathBuf {
         self.path.with_file_name("journal-witness")
     }
@@ -53,7 +52,7 @@ impl Folder {
         self.path.join(format!("segment-{number:012}"))
     }
 
-    /// The numbers of the segments, ascending.
+    /// Returns the segment numbers in ascending order.
     pub(crate) fn list(&self) -> io::Result<Vec<u64>> {
         let listing = match fs::read_dir(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -73,7 +72,7 @@ impl Folder {
         Ok(Arc::new(Segment { number, file, directory: self.directory }))
     }
 
-    /// An empty segment with a durable name.
+    /// Durably creates an empty segment.
     pub(crate) fn create(&self, number: u64) -> io::Result<Arc<Segment>> {
         atomic_file::create_directory(&self.path)?;
         File::create_new(self.path_of(number))?;
@@ -81,7 +80,7 @@ impl Folder {
         self.open(number)
     }
 
-    /// Durably, so that no crash brings it back without the one behind it.
+    /// Deletes a segment durably, so that it cannot reappear after a crash when its successor is already deleted.
     pub(crate) fn delete(&self, number: u64) -> io::Result<()> {
         atomic_file::remove_if_there(&self.path_of(number))?;
         atomic_file::sync_directory(&self.path)
@@ -95,12 +94,12 @@ impl Segment {
 }
 
 impl Location {
-    /// What the record takes on disk.
+    /// Returns the record's size on disk, including the length prefix.
     pub(crate) fn bytes(&self) -> u64 {
         u64::from(self.length) + LENGTH_BYTES as u64
     }
 
-    /// The record's body. Blocks on the disk.
+    /// Reads and verifies the record's body. Blocks on disk I/O.
     pub(crate) fn read(&self, key: Key) -> Result<Bytes, CorruptLog> {
         let mut sealed = vec![0; self.length as usize];
         let read = self.segment.file.read_exact_at(&mut sealed, self.offset + LENGTH_BYTES as u64);
@@ -108,12 +107,12 @@ impl Location {
         let sealed = Bytes::from(sealed);
         match record::decode(self.segment.address(self.offset), &sealed) {
             Ok((head, body)) if head == Head::Value(key) => Ok(sealed.slice_ref(body)),
-            Ok(_) => Err(self.damaged(key, &"it is another record")),
+            Ok(_) => Err(self.damaged(key, &"the record has an unexpected key or type")),
             Err(error) => Err(self.damaged(key, &error)),
         }
     }
 
-    /// The entry that the record holds. Blocks on the disk.
+    /// Reads and decodes the log entry in the record. Blocks on disk I/O.
     pub(crate) fn read_entry(&self, key: Key) -> Result<Entry, CorruptLog> {
         postcard::from_bytes(&self.read(key)?).map_err(|error| self.damaged(key, &error))
     }

@@ -1,5 +1,5 @@
-//! The one thread that writes for all inbox groups of a node: it takes everything queued, appends it, syncs once, and only
-//! then notifies whoever waits. It shares health and metrics with the writer of the database.
+//! The writer thread for all inbox groups of a node. It appends the queued writes, syncs once, and then notifies the
+//! waiting callers. It shares its health state and metrics with the sled writer.
 
 use crate::{
     error::CorruptLog,
@@ -26,10 +26,10 @@ use std::{
 };
 use tokio::task::yield_now;
 
-/// How often an idle writer looks whether released records have made room.
+/// How often an idle writer checks whether released records allow compaction.
 const COMPACTION_LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What the writer shares with the logs of the inbox groups.
+/// State shared between the writer thread and the logs of the inbox groups.
 pub(crate) struct Journal {
     pub(crate) queue: Queue,
     pub(crate) index: Arc<Mutex<Index>>,
@@ -43,17 +43,19 @@ impl Journal {
         Ok((journal, thread::Builder::new().name("rollcall-journal".to_owned()).spawn(move || writer.run())?))
     }
 
-    /// Queues a write, or gives it back. The writer is woken once the tasks that are ready have run: the appends of several
-    /// groups arrive in one packet, and all but the first would wait for a second sync.
+    /// Queues a write, or returns it if the queue is closed. The writer is woken only after all ready tasks have run:
+    /// appends for several groups arrive in one packet, and otherwise all but the first would wait for a second sync.
     pub(crate) fn push(self: &Arc<Self>, op: Op) -> Result<(), Op> {
         if self.queue.push_quietly(op)? {
-            // A yield calls its waker at that moment, so the caller need not wait for it.
+            // `yield_now` makes tokio call the waker after the ready tasks have run, so the caller does not have to
+            // wait for that.
             let _ = pin!(yield_now()).poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
         }
         Ok(())
     }
 
-    /// All entries of the range, or as many as `bytes_max` allows; a hole is an error. Blocks on the disk.
+    /// Reads the entries in `range`, up to `bytes_max` but at least one. A missing entry is an error. Blocks on disk
+    /// I/O.
     pub(crate) fn read(&self, group: GroupId, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for index in range {
@@ -80,7 +82,7 @@ struct Writer {
     shared: Arc<Shared>,
     journal: Arc<Journal>,
     appender: Appender,
-    /// Taken, and not durable yet.
+    /// Writes that have been dequeued but are not yet durable.
     staged: Vec<Op>,
 }
 
@@ -121,7 +123,7 @@ impl Writer {
         }
     }
 
-    /// Makes everything staged durable, then acknowledges. On an error nothing was acknowledged.
+    /// Makes all staged writes durable, then acknowledges them. On an error, none is acknowledged.
     fn commit(&mut self) -> io::Result<()> {
         let begun = Instant::now();
         let values = self.take_values();
@@ -153,7 +155,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Moves the marks as the staged writes say, and takes their records out of them.
+    /// Applies the staged writes to the log metadata and moves their records into the result.
     fn take_values(&mut self) -> Vec<(Key, Bytes)> {
         let mut values = Vec::new();
         for op in &mut self.staged {

@@ -1,22 +1,22 @@
-//! The newest entries of a log in memory: whatever is not durable yet, and as many of the others as the bound allows.
+//! Caches the newest entries of a log: all entries that are not yet durable, and older ones up to a size limit.
 
 use crate::raft_types::Entry;
 use std::{collections::VecDeque, ops::Range};
 
-/// What an entry takes beside its stored bytes: its place in the queue, and what an allocation costs. Most entries are a
-/// few operations, so without it the bound would be passed several times over.
+/// Memory overhead per cached entry: its slot in the queue and one allocation. Most entries are small, so ignoring this
+/// would exceed the size limit several times over.
 const BESIDE_BYTES: usize = size_of::<(Entry, usize)>() + 48;
 
-/// Consecutive entries, the last of which is the log's last.
+/// Consecutive entries that end with the last entry of the log.
 #[derive(Default, Debug)]
 pub(crate) struct EntryCache {
-    /// Index of the first entry held; without entries, the index at which the next one will stand.
+    /// The index of the first cached entry, or of the next entry if the cache is empty.
     first: u64,
-    /// Each with its stored size.
+    /// Each entry with its size on disk.
     entries: VecDeque<(Entry, usize)>,
-    /// What all of them take, in memory.
+    /// The memory used by all cached entries.
     bytes: usize,
-    /// One past the last durable entry: only those below may leave.
+    /// The index after the last durable entry. Only entries below it may be evicted.
     durable_end: u64,
     bytes_max: usize,
 }
@@ -26,12 +26,12 @@ impl EntryCache {
         EntryCache { bytes_max, ..EntryCache::default() }
     }
 
-    /// Index of the first entry held, or of the next to come.
+    /// Returns the index of the first cached entry, or of the next entry if the cache is empty.
     pub(crate) fn first(&self) -> u64 {
         self.first
     }
 
-    /// Adds the log's next entry. `bytes` is its stored size.
+    /// Appends the log's next entry. `bytes` is its size on disk.
     pub(crate) fn push(&mut self, index: u64, entry: Entry, bytes: usize) {
         if self.entries.is_empty() {
             self.first = index;
@@ -40,7 +40,7 @@ impl EntryCache {
         self.bytes += bytes + BESIDE_BYTES;
     }
 
-    /// Forgets the entries from `end` on; the next one will stand there.
+    /// Removes the entries from index `end` onwards.
     pub(crate) fn truncate(&mut self, end: u64) {
         while self.first + self.entries.len() as u64 > end {
             match self.entries.pop_back() {
@@ -51,11 +51,11 @@ impl EntryCache {
                 }
             }
         }
-        // What is written there next is not durable, whatever stood there before.
+        // New entries at the truncated indexes are not durable, even if the old ones were.
         self.durable_end = self.durable_end.min(end);
     }
 
-    /// Forgets the entries below `start`.
+    /// Removes the entries below index `start`.
     pub(crate) fn purge(&mut self, start: u64) {
         while self.first < start {
             match self.entries.pop_front() {
@@ -68,7 +68,7 @@ impl EntryCache {
         }
     }
 
-    /// Notes that the entries below `end` are durable, and keeps the bound.
+    /// Marks the entries below `end` as durable and evicts durable entries until the cache is within its limit.
     pub(crate) fn durable(&mut self, end: u64) {
         self.durable_end = self.durable_end.max(end);
         while self.bytes > self.bytes_max && self.first < self.durable_end {
@@ -82,7 +82,7 @@ impl EntryCache {
         }
     }
 
-    /// Notes where the log ends, after the entries found on disk were added.
+    /// Sets the end of the log after recovery has added the entries found on disk.
     pub(crate) fn settle(&mut self, end: u64) {
         if self.entries.is_empty() {
             self.first = end;
@@ -90,7 +90,7 @@ impl EntryCache {
         self.durable_end = end;
     }
 
-    /// The entries of a range that are held. With a bound in bytes, the first of them, at least one.
+    /// Returns the cached entries in `range`, up to `bytes_max` but at least one.
     pub(crate) fn read(&self, range: Range<u64>, bytes_max: Option<usize>) -> impl Iterator<Item = Entry> {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let skip = size(range.start.saturating_sub(self.first));

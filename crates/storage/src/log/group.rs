@@ -1,4 +1,4 @@
-//! One group's log in memory: what readers and the next append see, and what the disk holds.
+//! The in-memory state of one group's log, as seen by readers and by the writer thread.
 
 use crate::{
     log::{
@@ -14,39 +14,41 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-/// A group of this node, shared by its handles and the writer thread.
+/// One Raft group's log state, shared by its handles and the writer thread.
 pub(crate) struct Group {
     pub(crate) id: GroupId,
     /// See [`LogStore::saved_term`](crate::LogStore::saved_term).
     saved_term: AtomicU64,
-    /// `None` for a group of the journal, and once the store is closed: forgotten handles must not keep the database open.
+    /// `None` if the log is stored in the journal or the store is closed. Remaining handles must not keep a closed
+    /// database open.
     tree: RwLock<Option<sled::Tree>>,
     view: Mutex<View>,
     written: Mutex<Written>,
 }
 
-/// The log as seen by openraft: everything asked for so far, durable or not.
+/// The log as openraft sees it, including writes that are not yet durable.
 pub(crate) struct View {
     pub(crate) extent: Extent,
     pub(crate) cache: EntryCache,
-    /// The last vote that is durable.
+    /// The last durable vote.
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
-    /// Counts truncations: what was learned before one says nothing about the entries after it.
+    /// The number of truncations so far. A change invalidates any read or durability update that started earlier.
     pub(crate) truncations: u64,
 }
 
-/// The log as the writer thread, which alone uses this, has it.
+/// The log state that only the writer thread uses.
 pub(crate) struct Written {
-    /// As it will be after the next batch.
+    /// The log metadata that the next batch will store.
     pub(crate) mark: Mark,
-    /// The removed entries that may still be in the tree, from first to one past the last. Only what a batch in the
-    /// tree says is removed: deleting an entry before that could leave a log without its beginning.
+    /// The indexes of purged entries that may still be in the sled tree. This covers only purges that have been written
+    /// to the tree: deleting entries earlier could leave a log without its first entries after a crash.
     pub(crate) leftover: Option<Range<u64>>,
 }
 
 impl Written {
-    /// The batch in the tree removed the entries from `from` on that are no more in `extent`.
+    /// Schedules the purged entries from `from` onwards for deletion. Call it after the purge has been written to the
+    /// tree.
     pub(crate) fn purge(&mut self, from: u64, extent: Extent) {
         let from = self.leftover.as_ref().map_or(from, |leftover| leftover.start.min(from));
         self.leftover = extent.purged.map(|purged| from..purged.index.saturating_add(1));
@@ -54,7 +56,8 @@ impl Written {
 }
 
 impl Group {
-    /// A group as found on disk. `leftover` are the removed entries that are still in the tree.
+    /// Creates the state from the data found on disk. `leftover` is the range of purged entries that are still in the
+    /// tree.
     pub(crate) fn new(
         id: GroupId,
         tree: Option<sled::Tree>,

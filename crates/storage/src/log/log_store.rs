@@ -1,7 +1,7 @@
-//! A group's log as openraft uses it.
+//! openraft's log storage traits for one group.
 //!
-//! Writing is: encode, wait for room in the queue, then change what readers see and push in one step, so that the order
-//! of the queue is the order of the log. Reading is from memory, except for entries that left it.
+//! A write is encoded, waits for queue capacity, and then updates the readers' view and enters the queue under one
+//! lock, so the queue order is the log order. Reads use the entry cache and fall back to the disk.
 
 use crate::{
     error::{CorruptLog, disk},
@@ -27,37 +27,36 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-/// Most bytes of entries that one bounded read returns, so that a lagging follower is fed in messages of reasonable
-/// size. The first entry is returned whatever its size.
+/// The maximum size of the entries returned by one limited read, which bounds the messages sent to a lagging follower.
+/// The first entry is returned regardless of its size.
 pub(crate) const BOUNDED_READ_BYTES_MAX: usize = 1 << 20;
 
-/// How often a read begins anew because the log was truncated or purged under it.
+/// The maximum number of attempts for a read that races with a truncation or purge.
 const READ_ATTEMPTS: u32 = 8;
 
-/// A group's log. Clones share it. openraft calls the writing methods of a group one at a time.
+/// A handle to a group's log; clones share the log. openraft calls a group's write methods one at a time.
 ///
-/// Must be used within a tokio runtime: entries that left memory are read on its blocking threads.
+/// Requires a tokio runtime, because uncached entries are read on its blocking threads.
 #[derive(Clone)]
 pub struct LogStore {
     pub(crate) group: Arc<Group>,
     pub(crate) shared: Arc<Shared>,
-    /// Where the log of an inbox group is; any other is in the database.
+    /// Set for inbox groups. All other groups store their logs in sled.
     pub(crate) journal: Option<Arc<Journal>>,
 }
 
 impl LogStore {
-    /// Which group.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.group.id
     }
 
-    /// The highest term this node ever began to save a vote of, for itself or another candidate.
+    /// Returns the highest term of any vote that this node has started to save, for itself or for another candidate.
     ///
-    /// It is raised before the vote is queued, let alone granted: a vote granted in term T happens after every reader
-    /// could see `saved_term() >= T`. So whoever reads a value below T afterwards knows that this node had, until then,
-    /// not helped to elect a leader of term T. Read points rest on this order; both sides are sequentially consistent.
-    /// It may be too high (a save that failed), never too low. After a restart it starts at the stored vote's term.
+    /// The value is raised before the vote is queued, and therefore before it is granted. A caller that reads a value
+    /// below T knows that this node has not yet helped to elect a leader in term T. Read points depend on this
+    /// ordering, so loads and stores are sequentially consistent. The value may be too high after a failed save, but is
+    /// never too low. After a restart it starts at the term of the stored vote.
     #[must_use]
     pub fn saved_term(&self) -> u64 {
         self.group.saved_term()
@@ -88,7 +87,7 @@ impl LogStore {
         waiting.await.unwrap_or_else(|_| Err(self.unavailable()))
     }
 
-    /// Encodes and queues. Gives the callback back on an error.
+    /// Encodes and queues the entries. On an error, returns the callback to the caller.
     async fn try_append(
         &self,
         entries: Vec<Entry>,
@@ -112,7 +111,8 @@ impl LogStore {
         };
         let mut view = self.group.view();
         if view.extent.next() != next || view.truncations != truncations {
-            let error = io::Error::new(io::ErrorKind::InvalidInput, "two writers on one log");
+            let error =
+                io::Error::new(io::ErrorKind::InvalidInput, "the log was modified by another writer during an append");
             return Err((error, callback));
         }
         let sizes: Vec<(u64, usize)> = encoded.iter().map(|entry| (entry.index, entry.bytes)).collect();
@@ -140,7 +140,7 @@ impl LogStore {
                 && expected != index
             {
                 let message =
-                    format!("entry {index} cannot follow: the log of {} continues at {expected}", self.group.id);
+                    format!("cannot append entry {index}: the log of {} continues at {expected}", self.group.id);
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
             }
             let record = match self.journal {
@@ -153,7 +153,7 @@ impl LogStore {
         Ok(encoded)
     }
 
-    /// The entries of the range that the log holds. With a bound in bytes, the first of them, at least one.
+    /// Returns the log's entries in `range`, up to `bytes_max` but at least one.
     async fn read(&self, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
         self.shared.health.check()?;
         for _ in 0..READ_ATTEMPTS {
@@ -161,10 +161,13 @@ impl LogStore {
                 return Ok(entries);
             }
         }
-        Err(io::Error::other(format!("the log of {} kept changing while it was read", self.group.id)))
+        Err(io::Error::other(format!(
+            "cannot read the log of {}: every attempt was interrupted by a truncation or purge",
+            self.group.id
+        )))
     }
 
-    /// `None` if the log was truncated, or purged to within what was still to be read.
+    /// Returns `None` if the log was truncated during the read, or if entries still to be read were purged.
     async fn try_read(&self, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Option<Vec<Entry>>> {
         let (mut at, truncations) = {
             let view = self.group.view();
@@ -189,7 +192,7 @@ impl LogStore {
             at = stored.end;
             match self.read_stored(stored.clone(), bytes_max).await {
                 Ok(more) => entries.extend(more),
-                // What is missing may have been removed meanwhile.
+                // A concurrent truncation or purge may have removed the missing entries.
                 Err(_) if self.changed_under(&stored, truncations) => return Ok(None),
                 Err(error) => {
                     let is_open = self.journal.is_some() || self.group.tree().is_some();
@@ -207,7 +210,6 @@ impl LogStore {
         view.truncations != truncations || view.extent.first > stored.start
     }
 
-    /// Reads from the disk.
     async fn read_stored(&self, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
         let group = self.group.id;
         let reading = match (self.journal.clone(), self.group.tree()) {
@@ -216,14 +218,14 @@ impl LogStore {
             (None, None) => return Err(self.unavailable()),
         };
         reading.await.map_err(|error| match error.is_cancelled() {
-            // The runtime is going down; that says nothing about the disk.
+            // The runtime is shutting down, which is not a disk failure.
             true => io::Error::new(io::ErrorKind::Interrupted, error),
             false => disk("reading the database", &error),
         })?
     }
 }
 
-/// All entries of the range, or as many as `bytes_max` allows; a hole is an error.
+/// Reads the entries in `range`, up to `bytes_max` but at least one. A missing entry is an error.
 fn read_tree(group: GroupId, tree: &sled::Tree, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
     let mut decoder = EntryDecoder::new(group);
     let mut entries = Vec::new();
@@ -293,11 +295,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        // Before anything else: see `saved_term`.
+        // This must happen before the vote is queued; see `saved_term`.
         self.group.raise_saved_term(vote.leader_id.term);
         let permit = self.room(0).await?;
         let (done, waiting) = oneshot::channel();
-        // A refused push drops the sender, which ends the waiting.
+        // If the queue is closed, the sender is dropped and the wait below returns an error.
         drop(self.push(OpKind::Vote { vote: *vote, done }, permit));
         self.durable(waiting).await
     }

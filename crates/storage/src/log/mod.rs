@@ -1,4 +1,4 @@
-//! The Raft logs: in memory, on their way to the disk, and read back.
+//! Raft log storage: the entry cache, the write path and recovery.
 
 pub(crate) mod entry_cache;
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Deleting removed entries from the database, in small steps beside the commits.
+//! Deletes purged entries from sled in small steps between commits.
 //!
-//! A purge is done, for everybody, once the group's mark says so. What is left in the tree is only space, and deleting
-//! it costs sled more than writing it did: ten thousand keys at once would hold up every append for a fifth of a second.
-//! So a step is taken when nothing is queued, and under load when the entries written meanwhile have paid for it, so
-//! that the space stays bounded.
+//! A purge takes effect as soon as the group's log metadata records it; deleting the entries only reclaims space. In
+//! sled, deleting costs more than writing: ten thousand keys at once would delay every append by 200 ms. Steps
+//! therefore run when the queue is empty. Under load they run in proportion to the entries written, which keeps disk
+//! usage bounded.
 
 use crate::{
     error::disk,
@@ -14,22 +14,22 @@ use crate::{
 };
 use std::{collections::VecDeque, io, sync::Arc};
 
-/// Values deleted in one step.
+/// The number of sled values deleted in one step.
 pub(crate) const PURGE_STEP: usize = 512;
 
-/// Values that may be deleted under load for each entry written: more than one, so that deleting catches up.
+/// The number of values that may be deleted per entry written under load. It is above one so that deletion catches up.
 const VALUES_PER_ENTRY: u64 = 2;
 
-/// The groups with something to delete, and what deleting may cost at present.
+/// Tracks the groups that have purged entries to delete, and the current deletion budget.
 #[derive(Default)]
 pub(crate) struct Purger {
-    /// Each group at most once; the front one has its turn.
+    /// A round-robin queue that contains each group at most once.
     groups: VecDeque<Arc<Group>>,
     credit: u64,
 }
 
 impl Purger {
-    /// Notes that a group has something to delete.
+    /// Registers a group that has purged entries to delete.
     pub(crate) fn add(&mut self, group: &Arc<Group>) {
         if !self.groups.iter().any(|known| Arc::ptr_eq(known, group)) {
             self.groups.push_back(Arc::clone(group));
@@ -40,12 +40,13 @@ impl Purger {
         !self.groups.is_empty()
     }
 
-    /// Entries were written, so some may be deleted.
+    /// Increases the deletion budget in proportion to the number of entries written.
     pub(crate) fn pay(&mut self, entries: u64) {
         self.credit += entries * VALUES_PER_ENTRY;
     }
 
-    /// One step if the store is idle, else as many as were paid for. Returns how many values were deleted.
+    /// Runs one step if the store is idle, otherwise as many as the budget allows. Returns the number of deleted
+    /// values.
     pub(crate) fn work(&mut self, idle: bool) -> io::Result<u64> {
         let mut deleted = 0;
         let step = PURGE_STEP as u64;
@@ -77,8 +78,9 @@ impl Purger {
                 next = parse_entry_key(&key).map(|(index, _)| index);
                 break;
             }
-            // One by one: nobody minds which of them a crash leaves, and an atomic step has its price.
-            tree.remove(&key).map_err(|error| disk("deleting removed entries", &error))?;
+            // Keys are deleted individually: it does not matter which ones survive a crash, and an atomic batch costs
+            // more.
+            tree.remove(&key).map_err(|error| disk("deleting purged entries", &error))?;
             removed += 1;
         }
         group.written().leftover = next.map(|next| next..leftover.end);

@@ -15,20 +15,21 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// Most work waiting, in units of [`UNIT_BYTES`]; each write takes at least one. Whoever comes later waits.
+/// The queue's capacity in units of [`UNIT_BYTES`]. Each write takes at least one unit. Callers wait while the queue is
+/// full.
 pub(crate) const QUEUE_UNITS: u32 = 65_536;
 
-/// Bytes of records that one unit stands for.
+/// The number of record bytes per unit of queue capacity.
 pub(crate) const UNIT_BYTES: usize = 1024;
 
-/// Units of writes that go into one group commit; one larger write goes alone.
+/// The maximum size of one group commit, in capacity units. A single larger write is committed alone.
 pub(crate) const COMMIT_UNITS_MAX: u32 = 8_192;
 
-/// How long a committed position or a purge may wait for a commit that others wait for before it gets its own.
-/// It may lie in the queue for as long again.
+/// How long a commit index update or a purge may wait to share a group commit with other writes before it gets its own.
+/// It may first spend the same time in the queue.
 pub(crate) const UNAWAITED_DELAY: Duration = Duration::from_millis(50);
 
-/// One write to one group's log. Those of a group are carried out in the order in which they were pushed.
+/// One write to a group's log. A group's writes are applied in the order in which they were queued.
 pub(crate) struct Op {
     pub(crate) group: Arc<Group>,
     pub(crate) kind: OpKind,
@@ -36,11 +37,11 @@ pub(crate) struct Op {
 }
 
 pub(crate) enum OpKind {
-    /// Consecutive entries, beginning where the log ends.
+    /// Appends consecutive entries at the end of the log.
     Append {
         entries: Vec<EncodedEntry>,
         last: LogId,
-        /// The view's count of truncations when they were pushed.
+        /// The log's truncation count when the entries were queued.
         truncations: u64,
         done: IOFlushed<TypeConfig>,
     },
@@ -52,12 +53,12 @@ pub(crate) enum OpKind {
         after: Option<LogId>,
         done: Done,
     },
-    /// Only the journal keeps them.
+    /// Stores excerpts. Only the journal supports this.
     Excerpts {
         excerpts: Vec<(u64, Bytes)>,
         done: Done,
     },
-    /// Removes all but the vote.
+    /// Erases the log but keeps the vote.
     Erase {
         done: Done,
     },
@@ -69,24 +70,23 @@ pub(crate) enum OpKind {
     },
 }
 
-/// Tells a waiting caller how its write ended.
+/// Sends the result of a write to the waiting caller.
 pub(crate) type Done = oneshot::Sender<io::Result<()>>;
 
 impl OpKind {
-    /// Whether somebody waits for it to be durable.
+    /// Returns true if a caller waits for this write to become durable.
     pub(crate) fn is_awaited(&self) -> bool {
         !matches!(self, OpKind::Purge { .. } | OpKind::Committed { .. })
     }
 }
 
-/// A caller that waits for a write.
+/// A caller that waits for a write to become durable.
 pub(crate) enum Waiting {
     Append(IOFlushed<TypeConfig>),
     Other(Done),
 }
 
 impl Waiting {
-    /// Who waits for a write.
     pub(crate) fn of(kind: OpKind) -> Option<Waiting> {
         match kind {
             OpKind::Append { done, .. } => Some(Waiting::Append(done)),
@@ -101,13 +101,13 @@ impl Waiting {
     pub(crate) fn complete(self, result: io::Result<()>) {
         match self {
             Waiting::Append(done) => done.io_completed(result),
-            // A caller that went away does not need to hear it.
+            // The send fails only if the caller has stopped waiting.
             Waiting::Other(done) => drop(done.send(result)),
         }
     }
 }
 
-/// The queue. Pushing needs a permit, so that the waiting is done outside of any lock.
+/// The write queue. Callers acquire a permit before they push, so they never wait for capacity while holding a lock.
 pub(crate) struct Queue {
     units: Arc<Semaphore>,
     state: Mutex<State>,
@@ -117,14 +117,13 @@ pub(crate) struct Queue {
 struct State {
     ops: VecDeque<Op>,
     closed: bool,
-    /// The writer looks soon, so only a write that somebody waits for wakes it.
+    /// True while the writer is in a short timed wait. Only a write with a waiting caller wakes it early.
     is_dozing: bool,
 }
 
-/// What [`Queue::take`] found.
 pub(crate) struct Taken {
     pub(crate) ops: Vec<Op>,
-    /// Nothing will follow.
+    /// True if the queue is closed and this is the last batch.
     pub(crate) closed: bool,
 }
 
@@ -137,13 +136,13 @@ impl Queue {
         }
     }
 
-    /// Waits for room for `bytes` of records. `None` once the queue is closed.
+    /// Waits until the queue has capacity for `bytes` of records. Returns `None` if the queue is closed.
     pub(crate) async fn room(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(QUEUE_UNITS).clamp(1, QUEUE_UNITS);
         Arc::clone(&self.units).acquire_many_owned(units).await.ok()
     }
 
-    /// Adds a write, or gives it back once the queue is closed.
+    /// Queues a write, or returns it if the queue is closed.
     pub(crate) fn push(&self, op: Op) -> Result<(), Op> {
         if self.push_quietly(op)? {
             self.wake_writer();
@@ -151,7 +150,7 @@ impl Queue {
         Ok(())
     }
 
-    /// As [`Self::push`]. True when the caller has to wake the writer.
+    /// Queues a write like [`Self::push`]. Returns true if the caller must wake the writer.
     pub(crate) fn push_quietly(&self, op: Op) -> Result<bool, Op> {
         let mut state = self.state.lock();
         if state.closed {
@@ -166,10 +165,12 @@ impl Queue {
         self.filled.notify_one();
     }
 
-    /// Takes what waits, up to [`COMMIT_UNITS_MAX`]. Waits for something until `deadline`, or without end.
+    /// Dequeues writes up to [`COMMIT_UNITS_MAX`]. If the queue is empty, blocks until `deadline`, or indefinitely if
+    /// there is none.
     pub(crate) fn take(&self, deadline: Option<Instant>) -> Taken {
         let mut state = self.state.lock();
-        // Each append is followed by its committed position. Under load that goes with the next append.
+        // Each append is followed by a commit index update. Under load, this short wait batches the update with the
+        // next append.
         if state.ops.is_empty() && !state.closed {
             let soon = Instant::now() + UNAWAITED_DELAY;
             state.is_dozing = true;
@@ -198,7 +199,7 @@ impl Queue {
         Taken { closed: state.closed && state.ops.is_empty(), ops }
     }
 
-    /// Refuses everything from now on. What was pushed before can still be taken.
+    /// Rejects all further writes. Writes that are already queued can still be dequeued.
     pub(crate) fn close(&self) {
         self.units.close();
         self.state.lock().closed = true;

@@ -1,7 +1,8 @@
-//! The stored form of a group's log: one record per entry (in parts, if it is large) and one mark beside them.
+//! The format of a group's log in sled: one record per entry (split into parts if it is large) and one metadata record.
 //!
-//! A group is one sled tree. Keys: `01` for the mark, `02 index part` for an entry, numbers big-endian so that sled
-//! keeps the log's order. Every value is an [`envelope`](crate::envelope) whose place is group, index and part.
+//! Each group has its own sled tree. The key is `01` for the metadata and `02 index part` for an entry, with big-endian
+//! numbers so that key order is log order. Every value is an [`envelope`](crate::envelope) whose checksum covers the
+//! group and, for an entry, the index and part.
 
 use crate::{
     envelope::{EnvelopeError, Place},
@@ -12,20 +13,18 @@ use openraft::entry::RaftEntry as _;
 use rollcall_types::GroupId;
 use serde::{Deserialize, Serialize};
 
-/// Most content in one value, in bytes. sled keeps up to about twenty values in a page and writes a page above 128 KiB
-/// to a file of its own without syncing it; this keeps every page below that.
+/// The maximum content size of one sled value. sled stores up to about twenty values per page, and writes a page above
+/// 128 KiB to a separate file without syncing it. This limit keeps every page below that size.
 pub(crate) const PART_BYTES_MAX: usize = 4096;
 
-/// The largest entry, in bytes of its encoded form. Larger ones are refused before anything is written.
+/// The maximum size of an encoded log entry. Larger entries are rejected before anything is written.
 pub const ENTRY_BYTES_MAX: usize = 64 << 20;
 
-/// Key of the mark.
 pub(crate) const MARK_KEY: [u8; 1] = [1];
 
-/// Key of one part of an entry.
+/// The sled key of one part of a log entry.
 pub(crate) type EntryKey = [u8; 11];
 
-/// The key under which a part of an entry is stored.
 pub(crate) fn entry_key(index: u64, part: u16) -> EntryKey {
     let mut key = [2; 11];
     key[1..9].copy_from_slice(&index.to_be_bytes());
@@ -33,7 +32,7 @@ pub(crate) fn entry_key(index: u64, part: u16) -> EntryKey {
     key
 }
 
-/// Index and part of an entry's key; `None` for other keys.
+/// Returns the log index and part number in an entry's key, or `None` for any other key.
 pub(crate) fn parse_entry_key(key: &[u8]) -> Option<(u64, u16)> {
     let key: &EntryKey = key.try_into().ok()?;
     let (&[kind, a, b, c, d, e, f, g, h], &[i, j]) = key.split_first_chunk::<9>().and_then(|(head, tail)| {
@@ -43,26 +42,28 @@ pub(crate) fn parse_entry_key(key: &[u8]) -> Option<(u64, u16)> {
     (kind == 2).then(|| (u64::from_be_bytes([a, b, c, d, e, f, g, h]), u16::from_be_bytes([i, j])))
 }
 
-/// An entry ready to be written.
 #[derive(Debug)]
 pub(crate) struct EncodedEntry {
     pub(crate) index: u64,
-    /// The sealed values, by part.
+    /// The encoded values, ordered by part number.
     pub(crate) parts: Vec<Vec<u8>>,
-    /// Bytes of all parts.
+    /// The total size of all parts.
     pub(crate) bytes: usize,
 }
 
-/// Encodes an entry with the term of the one before it, `None` at the very beginning of a log. By Raft's log matching,
-/// a chain of terms that is unbroken up to the last log id means that every entry is the right one.
+/// Encodes an entry together with the previous entry's term (`None` for the first entry of a log). By Raft's Log
+/// Matching property, an unbroken chain of terms up to the last log id proves that every entry is correct.
 ///
 /// # Errors
-/// A sentence, when the entry is larger than [`ENTRY_BYTES_MAX`].
+/// Fails if the entry is larger than [`ENTRY_BYTES_MAX`].
 pub(crate) fn encode_entry(group: GroupId, previous_term: Option<u64>, entry: &Entry) -> Result<EncodedEntry, String> {
     let index = entry.index();
     let body = postcard::to_allocvec(&(previous_term, entry)).map_err(|error| error.to_string())?;
     if body.len() > ENTRY_BYTES_MAX {
-        return Err(format!("entry {index} of {group} has {} bytes, more than {ENTRY_BYTES_MAX}", body.len()));
+        return Err(format!(
+            "entry {index} of {group} has {} bytes, which exceeds the limit of {ENTRY_BYTES_MAX}",
+            body.len()
+        ));
     }
     let count = body.len().div_ceil(PART_BYTES_MAX).max(1);
     let count = u16::try_from(count).map_err(|error| error.to_string())?;
@@ -80,16 +81,16 @@ pub(crate) fn encode_entry(group: GroupId, previous_term: Option<u64>, entry: &E
     Ok(EncodedEntry { index, parts, bytes })
 }
 
-/// An entry as it was stored.
+/// A decoded log entry with the data that was stored alongside it.
 #[derive(Debug)]
 pub(crate) struct StoredEntry {
     pub(crate) entry: Entry,
     pub(crate) previous_term: Option<u64>,
-    /// Bytes of all its parts.
+    /// The total size of all parts.
     pub(crate) bytes: usize,
 }
 
-/// Puts entries together from the values of a tree, in key order.
+/// Reassembles log entries from the values of a sled tree, which must be passed in key order.
 pub(crate) struct EntryDecoder {
     group: GroupId,
     body: Vec<u8>,
@@ -102,12 +103,12 @@ impl EntryDecoder {
         EntryDecoder { group, body: Vec::new(), bytes: 0, next_part: 0 }
     }
 
-    /// Takes the next part; returns the entry when it was the last one.
+    /// Adds the next part. Returns the entry once its last part has been added.
     pub(crate) fn take(&mut self, index: u64, part: u16, value: &[u8]) -> Result<Option<StoredEntry>, CorruptLog> {
         let damaged = |reason: String| CorruptLog { group: self.group, index: Some(index), reason };
         let content = open_entry(self.group, index, part, value).map_err(|error| damaged(error.to_string()))?;
         let Some((&count, chunk)) = content.split_first_chunk::<2>() else {
-            return Err(damaged("a part of it is too short".to_owned()));
+            return Err(damaged("a part of the entry is too short".to_owned()));
         };
         let count = u16::from_be_bytes(count);
         if part != self.next_part || part >= count {
@@ -120,9 +121,10 @@ impl EntryDecoder {
             return Ok(None);
         }
         let decoded = postcard::from_bytes::<(Option<u64>, Entry)>(&self.body);
-        let (previous_term, entry) = decoded.map_err(|error| damaged(format!("it cannot be decoded: {error}")))?;
+        let (previous_term, entry) =
+            decoded.map_err(|error| damaged(format!("the entry cannot be decoded: {error}")))?;
         if entry.index() != index {
-            return Err(damaged(format!("the entry stored there has index {}", entry.index())));
+            return Err(damaged(format!("the stored entry has the wrong index {}", entry.index())));
         }
         let stored = StoredEntry { entry, previous_term, bytes: self.bytes };
         self.body.clear();
@@ -131,7 +133,6 @@ impl EntryDecoder {
         Ok(Some(stored))
     }
 
-    /// Whether an entry has begun and not ended.
     pub(crate) fn is_within_an_entry(&self) -> bool {
         self.next_part > 0
     }
@@ -153,24 +154,25 @@ fn open_entry(group: GroupId, index: u64, part: u16, value: &[u8]) -> Result<&[u
     Place { domain: "rollcall entry", at: &entry_place(group, index, part) }.open(value)
 }
 
-/// What a log holds, seen from outside: which entries, and up to where older ones were removed.
+/// The range of entries in a log, and the position up to which it has been purged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Extent {
-    /// Index of the first entry. Without entries it says nothing.
+    /// The index of the first entry. Meaningless if the log is empty.
     pub(crate) first: u64,
-    /// The last entry; without entries, the last one removed.
+    /// The id of the last entry, or of the last purged entry if the log is empty.
     pub(crate) last: Option<LogId>,
-    /// The last entry removed from the front.
+    /// The id of the last purged entry.
     pub(crate) purged: Option<LogId>,
 }
 
 impl Extent {
-    /// One past the last entry.
+    /// Returns the index after the last entry.
     pub(crate) fn end(&self) -> u64 {
         self.last.map_or(0, |last| last.index + 1)
     }
 
-    /// Index and term that come before the next entry; `None` if any index may be next.
+    /// Returns the index of the next entry and the term of the last one. Returns `None` if the log may start at any
+    /// index.
     pub(crate) fn next(&self) -> Option<(u64, u64)> {
         self.last.map(|last| (last.index + 1, last.leader_id.term))
     }
@@ -205,10 +207,10 @@ impl Extent {
     }
 }
 
-/// Everything of a group that is not an entry. Written with every batch, in the same atomic step.
+/// All stored state of a group's log except its entries. It is written atomically with every batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// Grows by one with every batch of the group; the witness remembers the last one that was acknowledged.
+    /// Increases by one with each batch of the group. The witness records the last acknowledged revision.
     pub(crate) revision: u64,
     pub(crate) extent: Extent,
     pub(crate) vote: Option<Vote>,
@@ -216,7 +218,7 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
-    /// Leaves the vote, and the revision that the witness knows.
+    /// Resets the log but keeps the vote, and the revision because the witness has recorded it.
     pub(crate) fn erase(&mut self) {
         (self.extent, self.committed) = (Extent::default(), None);
     }
@@ -230,8 +232,8 @@ impl Mark {
         let damaged = |reason: String| CorruptLog { group, index: None, reason };
         let body = Place { domain: "rollcall mark", at: &group.0.to_be_bytes() }
             .open(value)
-            .map_err(|error| damaged(format!("vote and extent: {error}")))?;
-        postcard::from_bytes(body).map_err(|error| damaged(format!("vote and extent cannot be decoded: {error}")))
+            .map_err(|error| damaged(format!("invalid log metadata: {error}")))?;
+        postcard::from_bytes(body).map_err(|error| damaged(format!("the log metadata cannot be decoded: {error}")))
     }
 }
 

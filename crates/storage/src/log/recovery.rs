@@ -1,9 +1,12 @@
-//! Reading a group back at open, and refusing it unless all of it is what was acknowledged.
+//! Loads a group's log from sled at startup and rejects it unless it matches what was acknowledged.
 //!
-//! What is held against each other: the mark's revision and the witness; the indexes of the entries and the mark's
-//! extent, without a hole; each entry's checksum, its key, and the term it names for the entry before it; the last
-//! entry and the mark's last log id. By Raft's log matching, an unbroken chain of terms up to the right last log id
-//! leaves no room for an older version of an entry, should sled bring one back.
+//! Recovery checks that:
+//! * the stored revision is not behind the witness;
+//! * the entries cover the range given in the log metadata without gaps;
+//! * each entry has a valid checksum, matches its key, and names the previous entry's term;
+//! * the last entry has the last log id given in the log metadata.
+//!
+//! By Raft's Log Matching property, these checks also detect an outdated version of an entry if sled resurrects one.
 
 use crate::{
     error::{CorruptLog, StoreError},
@@ -17,7 +20,7 @@ use crate::{
 use rollcall_types::GroupId;
 use std::path::Path;
 
-/// Reads and checks a group. `witnessed` is its last acknowledged revision, 0 if none is known.
+/// Loads and verifies a group's log. `witnessed` is its last acknowledged revision, or 0 if none is known.
 pub(crate) fn recover(
     id: GroupId,
     tree: sled::Tree,
@@ -61,7 +64,7 @@ pub(crate) fn recover(
         }
     }
     if decoder.is_within_an_entry() {
-        return Err(damaged(Some(chain.expected), "its end is missing".to_owned()).into());
+        return Err(damaged(Some(chain.expected), "the last part of the entry is missing".to_owned()).into());
     }
     chain.end(extent.last)?;
     cache.settle(extent.end());
@@ -69,13 +72,12 @@ pub(crate) fn recover(
     Ok(Group::new(id, Some(tree), mark, leftover, cache))
 }
 
-/// The entries seen so far, each resting on the one before.
+/// Verifies that entries are consecutive and that each one names its predecessor's term.
 struct Chain {
     group: GroupId,
-    /// Index of the next entry.
     expected: u64,
     last: Option<LogId>,
-    /// What the first entry rests on.
+    /// The last purged entry, which precedes the first stored one.
     before: Option<LogId>,
 }
 
@@ -87,14 +89,15 @@ impl Chain {
         }
         let before = match self.last {
             Some(last) => Some(last.leader_id.term),
-            // The very first entry of a log may name none, whatever was said to be purged before it later.
+            // The first entry ever appended names no previous term, even if a purge was later recorded before it.
             None if stored.previous_term.is_none() => None,
             None => self.before.map(|before| before.leader_id.term),
         };
         if stored.previous_term != before {
             let named = stored.previous_term.map_or_else(|| "none".to_owned(), |term| term.to_string());
             let found = before.map_or_else(|| "none".to_owned(), |term| term.to_string());
-            let reason = format!("it follows an entry of term {named}, but the one before it has term {found}");
+            let reason =
+                format!("the entry expects a predecessor with term {named}, but the previous entry has term {found}");
             return Err(self.damaged(log_id.index, reason));
         }
         self.last = Some(log_id);

@@ -68,7 +68,7 @@ async fn an_older_version_of_an_entry_breaks_the_chain() {
         tree.insert(entry_key(5, 0), older.parts[0].as_slice()).unwrap();
     })
     .await;
-    assert_says(&refusal, &["at index 6", "it follows an entry of term 2, but the one before it has term 1"]);
+    assert_says(&refusal, &["at index 6", "expects a predecessor with term 2, but the previous entry has term 1"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,7 +113,7 @@ async fn a_large_entry_without_its_end_is_refused() {
         tree.insert(entry_key(9, 1), parts[1].as_slice()).unwrap();
     })
     .await;
-    assert_says(&refusal, &["at index 9", "its end is missing"]);
+    assert_says(&refusal, &["at index 9", "the last part of the entry is missing"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,12 +1,12 @@
-//! The witness: a small file beside the database that remembers how far each group was acknowledged.
+//! The witness: a small file next to the database that records the last acknowledged write of each group.
 //!
-//! sled drops a torn or damaged tail without a word and goes on with what came before. So every batch of a group
-//! carries a growing revision, and after each group commit, before anything of it is acknowledged, the revisions are
-//! written here. At open a group whose revision is behind its witnessed one is refused.
+//! sled silently drops a torn or damaged tail and continues with the older data. To detect this, every batch of a group
+//! has an increasing revision. The writer stores the revisions here after each group commit, before it acknowledges any
+//! write. At startup, a group whose revision is lower than the recorded one is rejected.
 //!
-//! Two slots in a file of fixed size. A slot that is known to be synced is not overwritten before the other one is
-//! synced too, so a torn write leaves an older but true statement. The witness is written after the database's sync, so
-//! it never claims too much. `docs/decisions/0006-sled-with-a-sync-of-our-own.md` says why it is synced on its own time.
+//! The file has two fixed-size slots. A synced slot is not overwritten until the other one is synced, so a torn write
+//! leaves an older but valid record. The witness is written after the database's sync, so it is never ahead of the
+//! database. `docs/decisions/0006-sled-with-a-sync-of-our-own.md` explains why its own sync is delayed.
 
 use crate::{
     atomic_file,
@@ -25,35 +25,35 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Bytes of a slot: a whole number of sectors and of pages.
+/// The size of a slot, which is a multiple of both the sector size and the page size.
 const SLOT_BYTES: usize = 4096;
 
-/// What one slot says.
+/// The content of one slot.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Statement {
-    /// Grows with each write; the greater of two statements is the newer.
+    /// Increases with each write, which identifies the newer slot.
     pub(crate) sequence: u64,
     /// The last acknowledged revision of each group.
     pub(crate) revisions: BTreeMap<GroupId, u64>,
 }
 
-/// The open file.
 pub(crate) struct Witness {
     file: File,
     directory: DirectoryId,
     statement: Statement,
     /// The slot that the next write goes to.
     slot: usize,
-    /// Whether something was written since the last sync.
+    /// True if there was a write since the last sync.
     unsynced: bool,
 }
 
 impl Witness {
-    /// Opens the witness in a data directory. `None` where there is none.
+    /// Opens the witness file. Returns `None` if it does not exist.
     pub(crate) fn open(path: &Path, directory: DirectoryId) -> Result<Option<Witness>, StoreError> {
         let io = |source: io::Error| StoreError::Io { path: path.to_owned(), source };
         let refuse = |reason: String| StoreError::Witness { path: path.to_owned(), reason };
-        // This syncs, too: after a kill the newest slot may not be on the disk yet, and the other one is about to be overwritten.
+        // Eviction also syncs the file. If the previous process was killed, the newest slot may not be on disk yet, and
+        // the other slot is about to be overwritten.
         page_cache::evict_path(path).map_err(io)?;
         let Some(bytes) = atomic_file::read_if_there(path).map_err(io)? else {
             return Ok(None);
@@ -66,11 +66,11 @@ impl Witness {
             (Ok(left), Ok(right)) if left.sequence > right.sequence => (0, left),
             (Ok(_), Ok(right)) => (1, right),
             (Ok(left), Err(error)) => {
-                tracing::warn!(%error, "one slot of the witness is torn, using the other");
+                tracing::warn!(%error, "one slot of the witness file is invalid; using the other slot");
                 (0, left)
             }
             (Err(error), Ok(right)) => {
-                tracing::warn!(%error, "one slot of the witness is torn, using the other");
+                tracing::warn!(%error, "one slot of the witness file is invalid; using the other slot");
                 (1, right)
             }
             (Err(left), Err(right)) => return Err(refuse(format!("both of its slots are damaged: {left}; {right}"))),
@@ -79,7 +79,7 @@ impl Witness {
         Ok(Some(Witness { file, directory, statement, slot: 1 - newest, unsynced: false }))
     }
 
-    /// Creates an empty witness, durably.
+    /// Durably creates an empty witness.
     pub(crate) fn create(path: &Path, directory: DirectoryId) -> Result<Witness, StoreError> {
         let io = |source: io::Error| StoreError::Io { path: path.to_owned(), source };
         let statement = Statement::default();
@@ -89,13 +89,12 @@ impl Witness {
         Ok(Witness { file, directory, statement, slot: 0, unsynced: false })
     }
 
-    /// The acknowledged revision of each group.
+    /// Returns the last acknowledged revision of each group.
     pub(crate) fn revisions(&self) -> &BTreeMap<GroupId, u64> {
         &self.statement.revisions
     }
 
-    /// Writes these revisions down. From then on they survive the death of the process; of the machine, after
-    /// [`Witness::sync`].
+    /// Records the revisions. They survive a process crash immediately, and a machine crash after [`Witness::sync`].
     pub(crate) fn write(&mut self, revisions: impl IntoIterator<Item = (GroupId, u64)>) -> io::Result<()> {
         self.statement.revisions.extend(revisions);
         self.statement.sequence += 1;
@@ -121,7 +120,7 @@ impl Witness {
     }
 }
 
-/// Length of the sealed statement (little-endian), the sealed statement, zeros.
+/// Encodes a slot: the envelope's length (little-endian), the envelope with the record, and zero padding.
 pub(crate) fn encode(statement: &Statement, directory: DirectoryId) -> io::Result<Vec<u8>> {
     let body = postcard::to_allocvec(statement).map_err(io::Error::other)?;
     let sealed = place(&directory).seal(&body);
@@ -130,13 +129,12 @@ pub(crate) fn encode(statement: &Statement, directory: DirectoryId) -> io::Resul
     slot.extend_from_slice(&length.to_le_bytes());
     slot.extend_from_slice(&sealed);
     if slot.len() > SLOT_BYTES {
-        return Err(io::Error::other("more groups than the witness has room for"));
+        return Err(io::Error::other("too many Raft groups to fit in the witness file"));
     }
     slot.resize(SLOT_BYTES, 0);
     Ok(slot)
 }
 
-/// What a slot says, or why it says nothing.
 pub(crate) fn decode(slot: &[u8], directory: DirectoryId) -> Result<Statement, String> {
     let (length, rest) = slot.split_first_chunk::<2>().ok_or_else(|| EnvelopeError::Short.to_string())?;
     let sealed =
@@ -149,7 +147,6 @@ fn place(directory: &DirectoryId) -> Place<'_> {
     Place { domain: "rollcall witness", at: &directory.0 }
 }
 
-/// Where the witness of a data directory is.
 pub(crate) fn witness_path(directory: &Path) -> PathBuf {
     directory.join("witness")
 }

@@ -1,8 +1,8 @@
-//! The one thread that writes for all groups in sled: it takes everything queued, makes one batch per group of it,
-//! flushes and syncs once, writes the witness, and only then notifies whoever waits.
+//! The writer thread for all groups stored in sled. It builds one batch per group from the queued writes, flushes and
+//! syncs once, writes the witness, and then notifies the waiting callers.
 //!
-//! Order within a group is the order of the queue. A batch carries the group's mark, so a vote, an append, a truncation
-//! and a purge that were taken together become durable in one atomic step.
+//! A group's writes are applied in queue order. Each batch includes the group's log metadata, so votes, appends,
+//! truncations and purges that are dequeued together become durable atomically.
 
 use crate::{
     config::StoreConfig,
@@ -36,10 +36,10 @@ use std::{
 };
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Makes what sled flushed durable. A function, so that tests can let it fail.
+/// Syncs the data that sled has flushed. It is a closure so that tests can inject failures.
 pub(crate) type SyncDatabase = Box<dyn FnMut() -> io::Result<()> + Send>;
 
-/// What the writer shares with the store and its handles.
+/// State shared between the writer threads, the store and its handles.
 pub(crate) struct Shared {
     pub(crate) queue: Queue,
     pub(crate) health: Arc<Health>,
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// The end of a writer: closes its queue, and gives an error to all who still wait.
+    /// Closes the queue and fails all staged and queued writes. A writer thread calls this when it exits.
     pub(crate) fn refuse_all(&self, queue: &Queue, staged: impl IntoIterator<Item = Waiting>) {
         queue.close();
         let error = || self.health.check().err().unwrap_or_else(|| io::Error::other("the store is closed"));
@@ -78,7 +78,7 @@ pub(crate) struct Writer {
     pub(crate) purger: Purger,
 }
 
-/// What was taken and is not durable yet.
+/// Writes that have been dequeued but are not yet durable.
 #[derive(Default)]
 struct Staged {
     groups: BTreeMap<GroupId, StagedGroup>,
@@ -86,19 +86,19 @@ struct Staged {
     permits: Vec<OwnedSemaphorePermit>,
     entries: u64,
     bytes: usize,
-    /// When the first write that nobody waits for was staged.
+    /// When the first write without a waiting caller was staged.
     unawaited_since: Option<Instant>,
     awaited: bool,
 }
 
 struct StagedGroup {
     group: Arc<Group>,
-    /// Values to write, `None` to remove.
+    /// The values to write; `None` deletes the key.
     values: BTreeMap<EntryKey, Option<Vec<u8>>>,
-    /// End of the durable log once this is committed, and the truncations it counts on.
+    /// The end of the durable log after this commit, and the truncation count for which that end is valid.
     durable: Option<(u64, u64)>,
     vote: bool,
-    /// Where the entries begin that a purge among these writes removed.
+    /// The first index removed by a staged purge.
     purge_from: Option<u64>,
 }
 
@@ -138,7 +138,8 @@ impl Writer {
         }
     }
 
-    /// When to stop waiting for the queue: now if there is something to purge, else at the first thing due.
+    /// Returns the deadline for waiting on the queue: now if purged entries remain to be deleted, otherwise the next
+    /// delayed commit or witness sync.
     fn wake_at(&self, staged: &Staged, witness_due: Option<Instant>) -> Option<Instant> {
         if self.purger.has_work() {
             return Some(Instant::now());
@@ -154,7 +155,7 @@ impl Writer {
         let mut ops = ops.into_iter();
         for op in ops.by_ref() {
             if let Err(error) = self.stage(op, staged) {
-                // They hear of the failure together with everybody else.
+                // The remaining callers receive the error together with those already staged.
                 staged.waiting.extend(ops.filter_map(|op| Waiting::of(op.kind)));
                 return Err(error);
             }
@@ -224,7 +225,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes everything staged durable, then acknowledges. On an error nothing was acknowledged.
+    /// Makes all staged writes durable, then acknowledges them. On an error, none is acknowledged.
     fn commit(&mut self, staged: &mut Staged) -> io::Result<()> {
         let begun = Instant::now();
         #[cfg(feature = "mutants")]
@@ -273,7 +274,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes everything staged in one atomic step over all groups. Returns their new revisions.
+    /// Applies the staged writes of all groups in one transaction. Returns each group's new revision.
     fn apply(&mut self, staged: &mut Staged) -> io::Result<Vec<(GroupId, u64)>> {
         let mut trees = Vec::with_capacity(staged.groups.len());
         let mut batches = Vec::with_capacity(staged.groups.len());
@@ -284,7 +285,7 @@ impl Writer {
             batches.push(batch);
             revisions.push((target.group.id, revision));
         }
-        // One transaction, not a batch per tree: each atomic step costs sled two writes of its own.
+        // One transaction is cheaper than one batch per tree: sled adds two writes to each atomic operation.
         let applied: TransactionResult<(), Infallible> = trees.as_slice().transaction(|trees| {
             for (tree, batch) in trees.iter().zip(&batches) {
                 tree.apply_batch(batch)?;
@@ -307,7 +308,7 @@ impl Writer {
         Ok(revisions)
     }
 
-    /// Syncs the witness when it is due, outside of what anybody waits for.
+    /// Syncs the witness if the sync is due. This runs after the callers have been notified.
     fn sync_witness(&mut self, closing: bool, due: &mut Option<Instant>) -> io::Result<()> {
         if !self.witness.is_unsynced() {
             *due = None;
@@ -324,7 +325,7 @@ impl Writer {
 }
 
 impl StagedGroup {
-    /// Removes all entries from `start` on, those in the tree and those staged.
+    /// Stages the deletion of all stored and staged entries from index `start` onwards.
     fn remove_from(&mut self, start: u64) -> io::Result<()> {
         let start = entry_key(start, 0);
         for value in self.values.range_mut(start..).map(|(_, value)| value) {
@@ -340,7 +341,7 @@ impl StagedGroup {
         Ok(())
     }
 
-    /// The group's batch with its mark, and the batch's revision.
+    /// Builds the group's sled batch, including its log metadata. Returns the batch and its revision.
     fn batch(&mut self) -> io::Result<(sled::Batch, u64)> {
         let mark = {
             let mut written = self.group.written();
@@ -363,7 +364,7 @@ impl StagedGroup {
         Ok((batch, mark.revision))
     }
 
-    /// Lets readers know what is durable.
+    /// Updates the readers' view with the vote and entries that are now durable.
     fn publish(&self) {
         let vote = self.vote.then(|| self.group.written().mark.vote).flatten();
         let mut view = self.group.view();

@@ -1,6 +1,7 @@
-//! The file of one snapshot: a head that says what it covers, then the content. Only its encoding.
+//! The format of a snapshot file.
 //!
-//! Layout: `RCSN`, length of the sealed head (4 bytes, little-endian), the sealed head, the content.
+//! Layout: `RCSN`, the length of the header's envelope (4 bytes, little-endian), the envelope with the header, and the
+//! content.
 
 use crate::{
     envelope::Place,
@@ -11,17 +12,16 @@ use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 4] = b"RCSN";
 
-/// What stands before the content.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Head {
     meta: SnapshotMeta,
-    /// Bytes of the content.
+    /// The size of the content in bytes.
     length: u64,
     /// CRC32 of the content.
     checksum: u32,
 }
 
-/// What goes into the file before the content.
+/// Encodes the bytes that precede the content in the file.
 pub(crate) fn encode_head(group: GroupId, meta: &SnapshotMeta, content: &[u8]) -> Result<Vec<u8>, String> {
     let head = Head { meta: meta.clone(), length: content.len() as u64, checksum: crc32fast::hash(content) };
     let body = postcard::to_allocvec(&head).map_err(|error| error.to_string())?;
@@ -33,10 +33,11 @@ pub(crate) fn encode_head(group: GroupId, meta: &SnapshotMeta, content: &[u8]) -
     Ok(bytes)
 }
 
-/// What a file covers and where its content begins; checks all of it.
+/// Verifies a snapshot file. Returns its metadata and the offset of its content.
 pub(crate) fn decode(group: GroupId, file: &[u8]) -> Result<(SnapshotMeta, usize), String> {
-    let short = || "it is cut short".to_owned();
-    let rest = file.strip_prefix(MAGIC).ok_or_else(|| "it does not begin as a snapshot does".to_owned())?;
+    let short = || "the file is truncated".to_owned();
+    let rest =
+        file.strip_prefix(MAGIC).ok_or_else(|| "the file does not start with the snapshot magic number".to_owned())?;
     let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(short)?;
     let length = usize::try_from(u32::from_le_bytes(*length)).map_err(|error| error.to_string())?;
     let (sealed, content) = rest.split_at_checked(length).ok_or_else(short)?;
@@ -55,13 +56,12 @@ fn place(group: &[u8; 4]) -> Place<'_> {
     Place { domain: "rollcall snapshot", at: group }
 }
 
-/// The name of the file of a snapshot; names sort as the positions do.
+/// Returns a snapshot's file name. Names sort by log position.
 pub(crate) fn file_name(last: Option<LogId>) -> String {
     let (index, term) = last.map_or((0, 0), |last| (last.index, last.leader_id.term));
     format!("snapshot-{index:020}-{term:020}")
 }
 
-/// Whether a name is one of ours.
 pub(crate) fn is_file_name(name: &str) -> bool {
     name.strip_prefix("snapshot-")
         .is_some_and(|rest| rest.len() == 41 && rest.bytes().all(|b| b.is_ascii_digit() || b == b'-'))

@@ -1,4 +1,4 @@
-//! The snapshots of the groups, as plain files.
+//! Stores the Raft groups' snapshots as plain files.
 
 pub(crate) mod file;
 pub(crate) mod store;

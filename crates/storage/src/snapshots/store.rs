@@ -1,4 +1,4 @@
-//! A group's snapshots as plain files. Only the newest is kept.
+//! Saves and loads a group's snapshot files. Only the newest snapshot is retained.
 
 use crate::{
     atomic_file,
@@ -16,9 +16,9 @@ use std::{
     sync::Arc,
 };
 
-/// Where a group keeps its snapshots. Clones share it.
+/// A handle to a group's snapshots; clones share the same state.
 ///
-/// Must be used within a tokio runtime: files are read and written on its blocking threads.
+/// Requires a tokio runtime, because files are read and written on its blocking threads.
 #[derive(Clone)]
 pub struct SnapshotStore {
     inner: Arc<Inner>,
@@ -28,13 +28,13 @@ pub struct SnapshotStore {
 struct Inner {
     group: GroupId,
     directory: PathBuf,
-    /// The newest snapshot, held while one is written or read so that two do not meet.
+    /// The last log id and path of the newest snapshot. The lock also serializes snapshot reads and writes.
     newest: Mutex<Option<(Option<LogId>, PathBuf)>>,
 }
 
 impl SnapshotStore {
-    /// Opens a group's snapshots under `directory`, removes leftovers, and checks that the newest reaches `purged`, the
-    /// last entry that was removed from the log. Blocks on the disk.
+    /// Opens a group's snapshots under `directory`, removes outdated and temporary files, and checks that the newest
+    /// snapshot covers `purged`, the last purged log entry. Blocks on disk I/O.
     pub(crate) fn open(
         directory: &Path,
         group: GroupId,
@@ -56,7 +56,7 @@ impl SnapshotStore {
         names.sort();
         let newest = names.iter().rfind(|name| name.to_str().is_some_and(file::is_file_name)).cloned();
         if newest.is_some() {
-            // The previous process may have ended between the rename and this sync.
+            // The previous process may have exited after the rename but before syncing the directory.
             atomic_file::sync_directory(&directory).map_err(io)?;
         }
         for name in names.iter().filter(|name| Some(*name) != newest.as_ref()) {
@@ -83,32 +83,33 @@ impl SnapshotStore {
         Ok(store)
     }
 
-    /// Keeps a snapshot, durably, in place of the one before. One that covers less than what is kept is dropped.
+    /// Durably replaces the current snapshot. Ignores a snapshot that is older than the current one.
     ///
     /// # Errors
-    /// A [`SnapshotError`] within; the one before is still kept.
+    /// The error wraps a [`SnapshotError`]. The previous snapshot is retained.
     pub async fn save(&self, meta: SnapshotMeta, content: Vec<u8>) -> io::Result<()> {
         let inner = Arc::clone(&self.inner);
         let saving = tokio::task::spawn_blocking(move || inner.save(&meta, &content));
         let saved = saving.await.map_err(io::Error::other)?;
-        // The group stops on this error, and only a failed store restarts the node when there is free space.
+        // This error stops the group. Fail the store too, because only a failed store makes the node restart once disk
+        // space is free.
         if let Err(SnapshotError::Io { source, .. }) = &saved {
             self.health.fail(&disk("writing a snapshot", source));
         }
         Ok(saved?)
     }
 
-    /// Makes this handle and its clones drop every snapshot from now on: a Raft instance that has stopped may still be building
-    /// one. Blocks while one is written.
+    /// Makes this handle and its clones ignore all further saves, because a stopped Raft instance may still be building
+    /// a snapshot. Blocks while a snapshot is being written.
     pub(crate) fn discard_further_saves(&self) {
         let beyond_all = LogId::new(CommittedLeaderId::new(u64::MAX), u64::MAX);
         *self.inner.newest.lock() = Some((Some(beyond_all), PathBuf::new()));
     }
 
-    /// The newest snapshot, if there is one.
+    /// Loads the newest snapshot, if there is one.
     ///
     /// # Errors
-    /// A [`SnapshotError`] within, if the file is damaged or cannot be read.
+    /// The error wraps a [`SnapshotError`] if the file is damaged or cannot be read.
     pub async fn load(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
         let inner = Arc::clone(&self.inner);
         let loading = tokio::task::spawn_blocking(move || {
@@ -128,7 +129,8 @@ impl Inner {
         let path = self.directory.join(file::file_name(meta.last_log_id));
         let io = |source: io::Error| SnapshotError::Io { group: self.group, path: path.clone(), source };
         let head = file::encode_head(self.group, meta, content).map_err(|error| io(io::Error::other(error)))?;
-        // Every start installs the snapshot that it has just loaded. A second copy would need free space.
+        // Every startup installs the snapshot that it has just loaded. Skip that write, because a second copy would
+        // need free space.
         if newest.as_ref().is_some_and(|(_, kept)| begins_with(kept, &head)) {
             return Ok(());
         }
@@ -157,7 +159,8 @@ impl Inner {
     }
 }
 
-/// The head holds the position, and the length and checksum of the content.
+/// Returns true if the file starts with `head`. The header identifies a snapshot: it holds the log position and the
+/// content's length and checksum.
 fn begins_with(path: &Path, head: &[u8]) -> bool {
     let mut stored = vec![0; head.len()];
     File::open(path).and_then(|mut file| file.read_exact(&mut stored)).is_ok() && stored == head

@@ -1,8 +1,9 @@
-//! Erasing a replica that has moved away. Its vote stays, and a tombstone keeps the id of its last entry: Raft needs both to
-//! refuse an outdated candidate if the replica comes back.
+//! Erases a replica that has moved to another node. The vote is retained, and a tombstone stores the id of the last log
+//! entry: if the replica returns, Raft needs both to reject an outdated candidate.
 //!
-//! The tombstone is written as `erasing` beside the group's snapshots. Then the log is erased in one write, the snapshots are
-//! deleted, and the tombstone is renamed to `erased`. After a crash, the last two steps are taken before the group is opened.
+//! The tombstone is first written as `erasing` in the group's snapshot directory. Then the log is erased in one write,
+//! the snapshots are deleted, and the tombstone is renamed to `erased`. After a crash, the last two steps are completed
+//! before the group is opened.
 
 use super::Store;
 use crate::{
@@ -26,11 +27,11 @@ const ERASED: &str = "erased";
 const DOMAIN: &str = "rollcall tombstone";
 
 impl Store {
-    /// Deletes the log, snapshots and messages of a group, durably. Its Raft instance must have stopped, and [`Store::group`] must
-    /// not be called for it meanwhile. Returns `false` if there was nothing to delete.
+    /// Durably deletes a group's log, snapshots and messages. Its Raft instance must have stopped, and [`Store::group`]
+    /// must not be called for it concurrently. Returns `false` if there was nothing to delete.
     ///
     /// # Errors
-    /// When the store has failed or the file system refuses. The call may be repeated.
+    /// Fails if the store has failed or on an I/O error. The call can be retried.
     pub async fn erase(&self, id: GroupId) -> io::Result<bool> {
         let (log, snapshots) = {
             let mut open = self.open.lock();
@@ -58,16 +59,14 @@ impl Store {
         Ok(true)
     }
 
-    /// The last entry that an erased replica of the group had. Blocks on the disk.
-    ///
-    /// # Errors
-    /// When the tombstone is damaged or cannot be read.
+    /// Returns the id of the last log entry of the group's erased replica, as stored in its tombstone. Blocks on disk
+    /// I/O.
     pub fn last_erased(&self, group: GroupId) -> Result<Option<LogId>, StoreError> {
         let tombstone = self.tombstone(group);
         tombstone.read().map_err(|source| StoreError::Io { path: tombstone.directory, source })
     }
 
-    /// Completes an erasure that was interrupted, if there is one.
+    /// Completes an interrupted erasure, if there is one.
     pub(super) fn finish_erasure(&self, log: &Group) -> Result<(), StoreError> {
         let tombstone = self.tombstone(log.id);
         let is_log_erased = log.view().extent.last.is_none();
@@ -85,7 +84,7 @@ impl LogStore {
         let (done, waiting) = oneshot::channel();
         {
             let mut view = self.group.view();
-            // A refused push drops the sender, which ends the waiting.
+            // If the queue is closed, the sender is dropped and the wait below returns an error.
             if self.push(OpKind::Erase { done }, permit).is_ok() {
                 (view.extent, view.committed) = (Extent::default(), None);
                 view.cache.truncate(0);
@@ -99,7 +98,7 @@ impl LogStore {
 #[derive(Clone)]
 struct Tombstone {
     group: GroupId,
-    /// That of the group's snapshots.
+    /// The group's snapshot directory.
     directory: PathBuf,
 }
 
@@ -120,7 +119,8 @@ impl Tombstone {
         atomic_file::replace(&self.directory.join(ERASING), &[&sealed])
     }
 
-    /// A log that is still there needs its snapshot.
+    /// Completes a pending erasure. Deletes the snapshots only if the log was erased, because a remaining log still
+    /// needs its snapshot.
     fn finish(&self, is_log_erased: bool) -> io::Result<()> {
         let erasing = self.directory.join(ERASING);
         if !erasing.try_exists()? {
@@ -134,7 +134,7 @@ impl Tombstone {
         atomic_file::sync_directory(&self.directory)
     }
 
-    /// The snapshot files, unfinished ones included.
+    /// Returns the paths of all snapshot files, including temporary ones.
     fn snapshots(&self) -> io::Result<Vec<PathBuf>> {
         if !self.directory.try_exists()? {
             return Ok(Vec::new());

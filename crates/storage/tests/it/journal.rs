@@ -113,6 +113,6 @@ async fn a_record_that_is_damaged_while_the_node_runs_fails_the_whole_store() {
     assert!(log.read_kept(0).await.is_err());
     let reason = store.health().unwrap_err();
     assert!(reason.contains("the log of inboxes-0 is damaged at index 0"), "{reason}");
-    assert!(reason.contains("empty the data directory") && reason.contains("never put back an older copy"), "{reason}");
+    assert!(reason.contains("empty the data directory") && reason.contains("never restore an older copy"), "{reason}");
     assert!(partition.save_vote(&vote(1, 1)).await.is_err());
 }

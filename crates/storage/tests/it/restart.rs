@@ -333,7 +333,7 @@ async fn a_database_of_another_directory_is_refused() {
     copy_directory(&place.path().join("a/db"), &place.path().join("b/db"));
     let directory = DataDirectory::open(place.path().join("b")).unwrap();
     let refusal = Store::open(&directory, StoreConfig::default()).map(|_| ()).unwrap_err().to_string();
-    assert!(refusal.contains("made for another data directory"), "{refusal}");
+    assert!(refusal.contains("created for another data directory"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,11 +1,11 @@
-//! Another keep-alive for a live connection, wherever it is: its owner is looked up in the presence store, and changes
-//! what it holds the connection to and what is on record, in one order.
+//! Changes the keep-alive of a live connection on any node. The owner is looked up in the presence store. It applies
+//! changes to the connection and to the stored record in the same order.
 
 use crate::admin::clients::ClientAdmin;
 use rollcall_contracts::{ClaimError, KeepAliveError};
 use rollcall_types::{ClientId, Epoch};
 
-/// Owners asked for one change: a client that connects anew meanwhile is looked up again.
+/// Maximum number of owner lookups for one change. The lookup is repeated if the client reconnects in the meantime.
 const OWNERS_ASKED_MAX: usize = 3;
 
 impl ClientAdmin {
@@ -28,15 +28,13 @@ impl ClientAdmin {
                 return changed;
             }
         }
-        // Its claim holds, and no socket stands behind it yet, or any more.
+        // The claim exists, but its connection is not open yet or has already closed.
         Err(KeepAliveError::Unavailable { may_have_happened: false })
     }
 
-    /// Changes the keep-alive of the connection of that epoch, if it is here. What it is held to is changed once the
-    /// record is queued, and not after it is committed: a record that becomes known late then differs from nothing.
-    ///
-    /// # Errors
-    /// See [`KeepAliveError`]; not connected means that no connection of that epoch is here.
+    /// Changes the keep-alive of the local connection with this epoch, or returns [`KeepAliveError::NotConnected`] if
+    /// there is none. The new value applies as soon as the write is queued, so that a write that commits late still
+    /// matches the connection.
     pub async fn change_keep_alive_here(
         &self,
         client_id: &ClientId,
@@ -50,7 +48,7 @@ impl ClientAdmin {
             if *in_force == 0 {
                 return Err(KeepAliveError::Off);
             }
-            // Under the lock, so that of two changes the same one is the last in force and on record.
+            // Write under the lock, so that the connection and the record see concurrent changes in the same order.
             let recorded = self.store.record_keep_alive(client_id, epoch, keep_alive_s);
             let recorded = recorded.map_err(|_| KeepAliveError::Unavailable { may_have_happened: false })?;
             *in_force = keep_alive_s;
@@ -60,7 +58,7 @@ impl ClientAdmin {
         match recorded.await {
             Ok(true) => Ok(()),
             Ok(false) => Err(KeepAliveError::NotConnected),
-            // The incarnation is over, and the connection with it.
+            // The incarnation has ended, which also closes the connection.
             Err(ClaimError::NotServing) => Err(KeepAliveError::Unavailable { may_have_happened: false }),
             Err(_) => Err(KeepAliveError::Unavailable { may_have_happened: true }),
         }

@@ -1,7 +1,7 @@
-//! What operators do to one client, on whichever node its session is. The sessions of a client are looked for in its
-//! inbox group and on all nodes: the one of the latest claim counts, and others are out of date.
+//! Operator actions on one client, on whichever node has its session. The session is searched for in the client's inbox
+//! group and on all nodes. The session with the highest epoch is the current one, and any others are stale.
 //!
-//! What is asked of other nodes goes the way of sessions that move (`peers/wire.rs`); what they answer is below, too.
+//! This file also contains the handlers for the requests that it sends to other nodes (`peers/wire.rs`).
 
 pub(crate) mod keep_alive;
 
@@ -29,19 +29,18 @@ use rollcall_session::{Order, ReasonCode, RequestedSubscription, RetainHandling,
 use rollcall_types::{ClientId, Epoch, NodeId, split_shared};
 use std::{sync::Arc, time::Duration};
 
-/// The same of a subscription that is made, which all nodes know of before it is answered.
+/// Timeout for a subscription change. It includes announcing a new subscription to all nodes.
 const CHANGE_WITHIN: Duration = Duration::from_secs(6);
-/// Beside the lease, the longest wait until a client that was kicked is gone: the end of a dead node is committed by then.
+/// Time to wait for a kicked client to go offline, in addition to one lease. A dead node is fenced by then.
 const GONE_WITHIN: Duration = Duration::from_secs(5);
-/// Pause before it is asked about again.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// Tries at a session whose group has not yet heard that its connection is over.
+/// Maximum number of attempts to unsubscribe a session whose inbox group has not yet learned of the disconnect.
 const UNSUBSCRIBE_TRIES: usize = 3;
 
-/// The session that counts.
+/// A client's current session and its location.
 struct Found {
     at: Place,
-    /// Epoch it was last served under.
+    /// The epoch of the session's last connection.
     epoch: Epoch,
     subscriptions: Vec<MovedSubscription>,
 }
@@ -49,11 +48,11 @@ struct Found {
 enum Place {
     Here,
     There(NodeId),
-    /// No node has it.
+    /// The session exists only in its inbox, not on any node.
     Inbox,
 }
 
-/// Unavailable, and nothing has happened.
+/// The error for an unavailable service when nothing was changed.
 const NOT_NOW: ControlError = ControlError::Unavailable { may_have_happened: false };
 
 /// Runs operator requests for one client, on any node.
@@ -131,7 +130,7 @@ impl ClientAdmin {
         }
         let later = in_inbox.filter(|session| found.as_ref().is_none_or(|found| found.epoch < session.epoch));
         match later.map(Found::from).or(found) {
-            // Who said nothing may have a later one.
+            // A node or group that did not respond may have a newer session.
             Some(found) if found.epoch >= last || !silent => Ok(found),
             None if !silent => Err(ControlError::NoSession),
             _ => Err(NOT_NOW),
@@ -141,12 +140,13 @@ impl ClientAdmin {
     async fn change_there(&self, node: NodeId, request: &Request) -> Result<bool, ControlError> {
         match self.peer_client.ask_one(node, request, CHANGE_WITHIN).await {
             Some(Reply::Done(done)) => done.into(),
-            // A program that does not know the request refuses it, and one that is gone may have heard it.
+            // The node may be an older release that refuses the request, or it may have applied the change before it
+            // failed.
             _ => Err(ControlError::Unavailable { may_have_happened: true }),
         }
     }
 
-    /// What this node has of a client, for another one.
+    /// Returns the epoch and subscriptions of the client's local session, in response to another node.
     pub(super) async fn held_for_peer(&self, client_id: &ClientId) -> Reply {
         match self.sessions.held_or_kept(client_id).await {
             Ok(Some(session)) => Reply::Held { epoch: session.epoch(), subscriptions: self.subscriptions.of(&session) },
@@ -160,7 +160,7 @@ impl ClientAdmin {
         connection.filter(|connection| connection.may_send()).ok_or(ControlError::NotConnected)
     }
 
-    /// Subscribes the session of the connection of that epoch, if it is here.
+    /// Adds a subscription for the local connection with this epoch. Returns true if the subscription is new.
     pub(super) async fn subscribe_here(
         self: &Arc<Self>,
         client_id: &ClientId,
@@ -171,7 +171,7 @@ impl ClientAdmin {
         let MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id } = wanted;
         let retain_handling = RetainHandling::AtSubscribe;
         let requested = RequestedSubscription { filter, qos, no_local, retain_as_published, retain_handling };
-        // What is published meanwhile comes behind what is retained, as with a SUBSCRIBE of the client.
+        // Live messages must follow the retained ones, as they do after a SUBSCRIBE from the client.
         self.retained.hold_back(&connection);
         let asked = [(requested.clone(), None)];
         let answers = match self.subscriber.subscribe(&connection, subscription_id, &[], &asked) {
@@ -191,7 +191,7 @@ impl ClientAdmin {
         granted
     }
 
-    /// Takes a subscription from the session of that epoch, if it is here. True: it was there.
+    /// Removes a subscription from the local session with this epoch. Fails if the subscription does not exist.
     pub(super) async fn unsubscribe_here(
         &self,
         client_id: &ClientId,
@@ -202,13 +202,13 @@ impl ClientAdmin {
         let session = session.filter(|session| session.epoch() == epoch).ok_or(ControlError::NoSession)?;
         let removed = match self.connection_under(client_id, epoch) {
             Ok(connection) => self.sessions.take_subscription(&connection, filter, &[]),
-            // Its connection is just ending.
+            // The session's connection is closing.
             Err(_) if session.has_inbox() => return Err(NOT_NOW),
             Err(_) => self.subscriptions.remove_away(&session, filter),
         };
         self.limits.count_subscriptions();
         if removed && let Some(link) = &session.inbox {
-            // It removes nothing more. Its outcome shows that the removal before it is committed.
+            // This empty operation is a barrier: its outcome shows that the removal before it is committed.
             let behind =
                 tokio::time::timeout(CHANGE_WITHIN, link.propose(Operation::Unsubscribe(link.attachment, Vec::new())));
             if !matches!(behind.await, Ok(Ok(Outcome::Done))) {
@@ -218,12 +218,12 @@ impl ClientAdmin {
         if removed { Ok(true) } else { Err(ControlError::NotSubscribed) }
     }
 
-    /// Ends the session here that was last served under this epoch or an earlier one, and its connection with it. True when
-    /// there was one.
+    /// Ends the local session and closes its connection if its epoch is at most `up_to`. Returns true if there was such
+    /// a session.
     pub(super) async fn end_session_here(&self, client_id: &ClientId, up_to: Epoch) -> Result<bool, ControlError> {
         let session: Option<Arc<ClientSession>> = self.sessions.held_or_kept(client_id).await.map_err(|_| NOT_NOW)?;
         let Some(session) = session.filter(|session| session.epoch() <= up_to) else { return Ok(false) };
-        // Its claim was ended in the log already; the feed may not have delivered that yet.
+        // The claim has already ended in the log, but the feed may not have delivered that yet.
         let connection = self.registry.connection_of(client_id).filter(|connection| connection.epoch <= up_to);
         if let Some(connection) = connection {
             connection.order(Order::Kick);
@@ -232,7 +232,8 @@ impl ClientAdmin {
         Ok(true)
     }
 
-    /// Waits until the client is reported offline, or holds a later claim: its node has hung up then, or its lease is over.
+    /// Waits until the client is reported offline or holds a newer claim. By then its node has closed the connection or
+    /// lost its lease.
     async fn has_gone(&self, client_id: &ClientId, kicked: Option<Epoch>) -> Result<(), ControlError> {
         let gone = async {
             loop {
@@ -268,7 +269,7 @@ impl ClientAdmin {
 #[async_trait]
 impl ClientControl for ClientAdmin {
     async fn kick(&self, client_id: &ClientId, and_session: bool) -> Result<(), ControlError> {
-        // Looked at first: who comes back after the kick is somebody else's affair.
+        // Read the epoch first, so that a client that reconnects after the kick is not affected.
         let last = self.store.status(client_id.clone()).await?.epoch;
         let in_inbox = if and_session { self.inboxes.session_in_inbox(client_id).await? } else { None };
         let mut ended = self.store.kick(client_id.clone()).await?;
@@ -279,7 +280,7 @@ impl ClientControl for ClientAdmin {
             ended |= self.end_sessions(client_id, up_to).await?;
         }
         if and_session && let Some(last) = last {
-            // Also one that was lost with its node: the client id is free for another account from now on.
+            // Free the client id for other users, even if the session was lost with its node.
             let in_part = |_| ControlError::Unavailable { may_have_happened: true };
             ended |= self.store.record_session_expiry(client_id, last, 0).map_err(in_part)?.await.map_err(in_part)?;
         }

@@ -1,5 +1,6 @@
-//! Enhanced authentication: which authenticator is asked, and whose account an exchange must prove. None is there unless
-//! the broker is built with one. The packets of an exchange, its rounds and its time are the session's.
+//! MQTT 5 enhanced authentication: selects the authenticator and checks which user an exchange authenticates. The
+//! broker has no authenticators by default. The `session` crate handles the AUTH packets, the round limit and the
+//! timeout.
 
 use crate::{
     connect::authorize::ConnectAuthorizer,
@@ -12,33 +13,30 @@ use rollcall_contracts::{
 use rollcall_session::{AuthAnswer, Authenticating, ConnectRefusal};
 use std::{fmt, sync::Arc};
 
-/// An exchange under way.
+/// An enhanced authentication exchange in progress.
 pub struct Exchange {
     steps: Box<dyn AuthenticationExchange>,
-    /// The open connection that authenticates again.
+    /// Set if an open connection is re-authenticating.
     open: Option<(Arc<Connection>, Arc<Expiries>)>,
 }
 
-/// The account that an exchange has proved.
+/// The user that an enhanced authentication exchange has verified.
 #[derive(Debug)]
 pub struct Proved(pub(crate) Arc<Account>);
 
-/// What follows from the data of a client.
+/// The result of one step of an enhanced authentication exchange.
 #[derive(Debug)]
 pub enum Authenticated {
-    /// The client is to answer this.
+    /// The client must respond to this challenge.
     Continue(Exchange, Vec<u8>),
-    /// It proved to act for the account.
+    /// The client is authenticated as this user.
     Success(Proved, Vec<u8>),
-    /// It did not.
     Refused(ConnectRefusal),
 }
 
 impl ConnectAuthorizer {
-    /// Begins an exchange: of a CONNECT, or of an open connection, which must prove its account anew.
-    ///
-    /// # Errors
-    /// The refusal for the client, if the method is unknown or no CONNECT is admitted.
+    /// Starts an exchange for a CONNECT, or for an open connection, which must authenticate as the same user again.
+    /// Fails if the method is unknown or the CONNECT is not admitted.
     pub fn begin_authentication(
         &self,
         asked: &Authenticating,
@@ -62,7 +60,8 @@ impl ConnectAuthorizer {
         Ok(Exchange { steps: method.begin(client), open: open.map(|open| (open.clone(), self.expiries.clone())) })
     }
 
-    /// Rate before credentials, as for every CONNECT. An address that failed too often uses up none of it.
+    /// Charges the connect rate before credentials are checked, as for every CONNECT. An address that is blocked for
+    /// repeated failures is not charged.
     fn admit_exchange(&self, asked: &Authenticating, peer: &Peer) -> Result<(), ConnectRefusal> {
         if self.sockets.is_draining() {
             return Err(ConnectRefusal::ShuttingDown);
@@ -77,7 +76,7 @@ impl ConnectAuthorizer {
 }
 
 impl Exchange {
-    /// Hands data of the client to the authenticator. Whoever waits for it bounds the time.
+    /// Passes the client's authentication data to the authenticator. The caller sets the timeout.
     pub async fn step(mut self, data: Vec<u8>) -> Authenticated {
         let refusal = match self.steps.step(&data).await {
             AuthenticationStep::Continue(data) => return Authenticated::Continue(self, data),
@@ -104,6 +103,6 @@ impl Exchange {
 
 impl fmt::Debug for Exchange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Exchange").field("open", &self.open.is_some()).finish_non_exhaustive()
+        f.debug_struct("AuthExchange").field("open", &self.open.is_some()).finish_non_exhaustive()
     }
 }

@@ -1,4 +1,4 @@
-//! The checks of a CONNECT that this node makes alone, before it claims the client id.
+//! The local checks of a CONNECT, which run before this node claims the client id.
 
 pub(crate) mod enhanced;
 
@@ -22,7 +22,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-/// Counts one CONNECT under way, whatever becomes of it.
+/// Counts one CONNECT as in flight until it is dropped.
 pub(super) struct UnderWay<'a>(&'a ConnectAuthorizer);
 
 /// Checks the rate limits, credentials and permissions of a CONNECT.
@@ -61,22 +61,24 @@ impl ConnectAuthorizer {
         })
     }
 
-    /// Rates, limits, credentials and permissions: everything that this node decides alone.
+    /// Runs all local checks: rate limits, connection limits, credentials and permissions.
     pub(super) async fn admit(
         &self,
         request: &ConnectRequest,
         from: &Peer,
         proved: Option<Proved>,
     ) -> Result<(Arc<Account>, UnderWay<'_>), ConnectRefusal> {
-        // Rate before credentials: a storm must not cost a hash each. An address that failed too often costs none, and
-        // must not use up the rate of the others: of it only those are charged that come in all the same.
+        // Charge the rate before checking credentials, so that a connect storm does not cost one password hash per
+        // attempt. A blocked address costs no hash and must not use up the rate, so it is charged only if it
+        // authenticates.
         let is_charged = proved.is_some();
         let name = name_tried(request.username.as_deref(), request.client_id.as_str());
         let is_blocked = !is_charged && self.admission.is_blocked(from.address.ip(), name);
         if !is_blocked {
             self.charge_connect(request, is_charged)?;
         }
-        // Before anything is spent on it; what comes at the same moment is counted when it enters.
+        // Check the connection limit early to avoid wasted work. It is checked again at registration, which catches
+        // concurrent CONNECTs.
         let replaces = self.registry.connection_of(&request.client_id).is_some();
         if !replaces {
             self.limits.ask(CapacityLimit::Connections, 1);
@@ -90,7 +92,7 @@ impl ConnectAuthorizer {
         if is_blocked {
             self.charge_connect(request, is_charged)?;
         }
-        // Counted for who may connect as this client alone: nobody else can keep it out by its id.
+        // Count only authorized CONNECTs, so that an attacker cannot lock a client out by using its id.
         if !self.flapping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
             self.metrics.limited("client_connects_per_minute");
             return Err(ConnectRefusal::Flapping);
@@ -98,16 +100,17 @@ impl ConnectAuthorizer {
         Ok((account, under_way))
     }
 
-    /// Only the broker publishes under its own topics, so a will there is dropped as a message would be. Its client comes in:
-    /// bridges of other brokers bring one for `$SYS` by default.
+    /// Drops a will whose topic is reserved for the broker, as a message to that topic would be dropped. The client is
+    /// still accepted, because bridges of other brokers set a `$SYS` will by default.
     pub(super) fn leave_out_reserved_will(&self, request: &mut ConnectRequest) {
         if let Some(will) = request.will.take_if(|will| is_reserved(&will.message.topic)) {
-            tracing::debug!(client_id = %request.client_id, topic = %will.message.topic, "a will for a reserved topic is left out");
+            tracing::debug!(client_id = %request.client_id, topic = %will.message.topic, "ignored a will for a reserved topic");
             self.metrics.dropped(DropReason::NotAuthorized);
         }
     }
 
-    /// Charges a CONNECT to the instance's rates; that of all of them may have been charged before.
+    /// Charges a CONNECT to the instance's rate limits. `is_charged` is true if the general connect rate was already
+    /// charged.
     fn charge_connect(&self, request: &ConnectRequest, is_charged: bool) -> Result<(), ConnectRefusal> {
         let will = request.will.is_some().then_some(Rated::WillConnects);
         for rated in (!is_charged).then_some(Rated::Connects).into_iter().chain(will) {

@@ -1,5 +1,5 @@
-//! What the leader of an inbox group does for its sessions: it ends those whose time is over, reports overflows, and
-//! starts the transfers of shared subscriptions. All of it may be repeated by the next leader.
+//! The periodic work of an inbox group's leader: it ends expired sessions, reports queue overflows and starts transfers
+//! of shared subscription backlogs. The next leader may safely repeat any of it.
 
 pub(crate) mod transfers;
 
@@ -17,13 +17,12 @@ use rollcall_inbox::{Ask, Housekeeping, Outcome, Overflow, Reader};
 use rollcall_types::LogIndex;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// How often the groups are looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Inboxes of one expiry.
+/// Maximum number of inboxes that one `Expire` step removes.
 const EXPIRED_AT_ONCE: u32 = 2048;
-/// Orphans that are on their way at once, and their bytes.
+/// Maximum number and total bytes of orphaned messages that one round dispatches.
 const ORPHANS_AT_ONCE: (u32, u32) = (1024, 4 * 1024 * 1024);
-/// Overflows that one round reports.
+/// Maximum number of queue overflows that one round reports.
 const OVERFLOWS_AT_ONCE: usize = 512;
 
 /// Each group runs one task of each kind at a time, so that a slow transfer delays no expiry.
@@ -33,17 +32,17 @@ enum Task {
     Transfers,
 }
 
-/// What there is to do in one group.
+/// The maintenance that is due in one inbox group.
 #[derive(Default, PartialEq)]
 struct Chores {
     expire: bool,
-    /// Only a group of format 6 has them.
+    /// Only groups in format 6 have orphaned messages.
     orphans: bool,
     overflows: Vec<Overflow>,
 }
 
 /// Runs the periodic work of the inbox groups that this node leads.
-pub(crate) struct InboxMaintenance {
+pub(crate) struct GroupMaintainer {
     metrics: Arc<Metrics>,
     lease: Arc<dyn LeaseGate>,
     peers: Arc<dyn PeerPublisher>,
@@ -52,14 +51,14 @@ pub(crate) struct InboxMaintenance {
     shared: Arc<SharedDispatcher>,
 }
 
-impl InboxMaintenance {
+impl GroupMaintainer {
     pub(crate) fn new(
         resources: &Resources,
         session_events: &Arc<SessionEvents>,
         inboxes: &Arc<Inboxes>,
         shared: &Arc<SharedDispatcher>,
     ) -> Arc<Self> {
-        Arc::new(InboxMaintenance {
+        Arc::new(GroupMaintainer {
             metrics: resources.metrics.clone(),
             lease: resources.lease.clone(),
             peers: resources.peers.clone(),
@@ -107,7 +106,7 @@ impl InboxMaintenance {
         {
             self.session_events.sessions_ended(sessions);
         }
-        // Only a node that serves knows all subscribers.
+        // Only a node that is serving and has current routes knows all subscribers.
         let incarnation = self.lease.serving().filter(|_| self.peers.inbox_routes_pending().is_none())?;
         if !chores.overflows.is_empty() {
             self.session_events.report_overflows(&chores.overflows);

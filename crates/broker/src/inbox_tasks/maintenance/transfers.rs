@@ -1,10 +1,10 @@
-//! The leader of an inbox group finds members for the waiting messages of shared subscriptions.
+//! Reassigns the queued messages of shared subscriptions to other members. The leader of each inbox group does this.
 //!
-//! Messages of an offline member move only to the inbox of a connected member with spare capacity. Parked messages, which are
-//! in no inbox, go to any member that can take them.
+//! The messages of an offline member move only to the inbox of a connected member with spare capacity. Parked messages,
+//! which are in no inbox, go to any member that can accept them.
 
 use crate::{
-    client_session::inbox_link::GroupLink, inbox_tasks::maintenance::InboxMaintenance, inboxes::expiring_in,
+    client_session::inbox_link::GroupLink, inbox_tasks::maintenance::GroupMaintainer, inboxes::expiring_in,
     metrics::DropReason,
 };
 use rollcall_contracts::Unserved;
@@ -12,11 +12,11 @@ use rollcall_inbox::{Answer, Ask, Housekeeping, MemberCapacity, Query, Reader, S
 use rollcall_types::{Home, InboxGroup, LogIndex};
 use std::sync::Arc;
 
-/// Parked messages that one round offers to members without an inbox, or drops.
+/// Maximum number of parked messages that one round drops or offers to members without an inbox.
 const PAGE_MESSAGES: u32 = 1024;
 const PAGE_BYTES: u32 = 4 << 20;
 
-impl InboxMaintenance {
+impl GroupMaintainer {
     pub(super) fn shared_backlogs(&self, link: &GroupLink) -> Vec<SharedBacklog> {
         let mut backlogs = Vec::new();
         link.log.look_if_leader(link.id, &mut |state, _| {
@@ -32,7 +32,7 @@ impl InboxMaintenance {
 
     pub(super) async fn move_backlogs(&self, link: &GroupLink, backlogs: Vec<SharedBacklog>) {
         for backlog in backlogs {
-            // Only a node that serves knows all members.
+            // Only a node that is serving and has current routes knows all members.
             if self.lease.serving().is_none() || self.peers.inbox_routes_pending().is_some() {
                 return;
             }
@@ -57,7 +57,7 @@ impl InboxMaintenance {
                 if !capacity.is_empty() {
                     has_target = true;
                     let transfer = Transfer { filter: filter.clone(), to, capacity, from_offline };
-                    // The next round repeats what has failed.
+                    // The next round retries a failed transfer.
                     let _ = link.log.housekeep(link.id, Housekeeping::Transfer(Box::new(transfer))).await;
                 }
             }
@@ -74,8 +74,8 @@ impl InboxMaintenance {
         }
     }
 
-    /// Offers parked messages to members without an inbox, and removes those that were taken. If the subscription has no member
-    /// at all, they are dropped. `None` if none was removed.
+    /// Offers parked messages to members without an inbox, and removes the accepted ones. If the subscription has no
+    /// members, the messages are dropped. Returns `None` if no message was removed.
     async fn offer_parked(&self, link: &GroupLink, filter: &Arc<str>, homes: &[(Home, bool)]) -> Option<()> {
         let incarnation = self.lease.serving()?;
         let ask = Ask { reader: Reader::Parked(filter.clone()), from: 0, messages: PAGE_MESSAGES, bytes: PAGE_BYTES };
@@ -102,10 +102,11 @@ impl InboxMaintenance {
     }
 }
 
-/// A group that does not answer has none.
+/// Returns the spare capacity of the members in `group`, or zero if the group does not respond.
 async fn member_capacity(link: &GroupLink, group: InboxGroup, filter: &Arc<str>) -> MemberCapacity {
     let query = Query::MemberCapacity(filter.clone());
-    // While the members are slow this is asked in every round, so the local replica answers "none".
+    // While the members are slow this query runs in every round, so a result of zero is accepted from the local
+    // replica.
     if matches!(link.log.peek(group, &query), Some(Answer::MemberCapacity(local)) if local.all.is_empty()) {
         return MemberCapacity::default();
     }

@@ -100,8 +100,8 @@ fn the_sources_are_asked_in_order() {
 #[test]
 fn an_acl_claim_that_cannot_be_used_is_refused_as_a_whole() {
     for (json, expected) in [
-        (r#"[{"permission":"allow","action":"publish"}]"#, "names its topics"),
-        (r#"[{"permission":"allow","action":"publish","topics":[]}]"#, "names its topics"),
+        (r#"[{"permission":"allow","action":"publish"}]"#, "must list its topics"),
+        (r#"[{"permission":"allow","action":"publish","topics":[]}]"#, "must list its topics"),
         (r#"[{"permission":"allow","action":"publish","topic":"a+"}]"#, "must be a whole level"),
         (r#"[{"permission":"allow","action":"publish","topic":"${who}"}]"#, "variable"),
         (r#"[{"permission":"allow","action":"publish","topic":"a","qos":3}]"#, "qos"),

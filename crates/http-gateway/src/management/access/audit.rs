@@ -1,4 +1,4 @@
-//! The record of changes, the latest first.
+//! The audit log endpoint.
 
 use crate::management::Call;
 use crate::{error_response::Problem, request::parameters::Parameters, response::json};
@@ -8,14 +8,14 @@ use rollcall_cluster::AuditRecord;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// Records on a page where none is said, and at most.
+/// The default and the maximum page size.
 const PAGE: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["before", "limit"];
 
 #[derive(Serialize, ToSchema)]
 struct AuditPage {
     audit: Vec<ShownRecord>,
-    /// What `before` of the next page is; null where nothing older is kept.
+    /// The value of `before` for the next page; null if no older records are retained.
     next: Option<u64>,
 }
 
@@ -45,18 +45,19 @@ fn view(record: &AuditRecord) -> ShownRecord {
     }
 }
 
-/// The record of changes, the latest first.
+/// Lists the audit log, newest first.
 #[utoipa::path(
     get,
     path = "/api/v1/audit",
-    params(("before" = Option<u64>, Query, description = "`next` of the page before"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "done", body = AuditPage)),
+    params(("before" = Option<u64>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = AuditPage)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true)?;
-    let limit = parameters.number("limit", 1..=PAGE.1, "limit is 1 to 1000")?.unwrap_or(PAGE.0);
+    let limit = parameters.number("limit", 1..=PAGE.1, "limit must be an integer from 1 to 1000")?.unwrap_or(PAGE.0);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let before = parameters.number("before", 1..=u64::MAX, "before is the number of a record")?.unwrap_or(u64::MAX);
+    let before =
+        parameters.number("before", 1..=u64::MAX, "before must be the number of an audit record")?.unwrap_or(u64::MAX);
     let page = call.look(|state| {
         let mut older = state.access().audit().iter().rev().filter(|record| record.number < before);
         let audit: Vec<ShownRecord> = older.by_ref().take(limit).map(view).collect();

@@ -1,5 +1,4 @@
-//! What checks the credentials of clients on this node, in the order in which it is asked. It is configured, and only read
-//! here.
+//! Lists this node's client authenticators. They are set in the configuration and are read-only in the API.
 
 use crate::management::Call;
 use crate::response::json;
@@ -17,14 +16,14 @@ struct Authenticators {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Authenticator)]
 struct Shown {
-    /// As in `auth.authenticators` of the configuration.
+    /// The name used in the configuration key `auth.authenticators`.
     name: &'static str,
-    /// What it goes by.
+    /// How it authenticates: `password`, `token`, `certificate` or `service`.
     kind: &'static str,
     state: State,
-    /// Of keys that are fetched.
+    /// Age of the fetched keys in seconds; null if it has fetched none.
     keys_age_s: Option<u64>,
-    /// What its last try met with; null when that went well.
+    /// The error of its last attempt; null if that attempt succeeded.
     last_error: Option<LastError>,
 }
 
@@ -32,11 +31,11 @@ struct Shown {
 #[serde(rename_all = "snake_case")]
 #[schema(as = AuthenticatorState)]
 enum State {
-    /// It can say whose credentials are right.
+    /// The authenticator can verify credentials.
     Ready,
-    /// Its last try failed; keys that it has stay in force.
+    /// Its last attempt failed. The keys that it already has remain in use.
     Failing,
-    /// It has no keys yet: clients are told to come back.
+    /// It has no keys yet. Clients are told to retry later.
     Waiting,
 }
 
@@ -65,11 +64,11 @@ impl Shown {
     }
 }
 
-/// What checks the credentials of clients on the node that is asked, in order.
+/// Lists the client authenticators of the responding node, in the order in which they are tried.
 #[utoipa::path(
     get,
     path = "/api/v1/authenticators",
-    responses((status = 200, description = "done", body = Authenticators)),
+    responses((status = 200, description = "success", body = Authenticators)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Response<Bytes> {
     let authenticators = call.parts.authenticators.iter().map(Shown::of).collect();

@@ -1,4 +1,4 @@
-//! Block rules: who may not connect, and until when.
+//! Endpoints for block rules, which deny connections by client id, user name or address.
 
 use crate::management::{Call, access::policies::sentence, body, condition, schemas::BlockKindName};
 use crate::{error_response::Problem, response::json};
@@ -9,8 +9,8 @@ use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-const BODY: &str = "a block rule is {\"kind\":\"client_id|username|address\",\"include\":\"…\",\"excludes\":[…],\"expires_in_s\":60,\"remark\":\"…\"}; kind and include are needed, and expires_at in milliseconds of cluster time may stand for expires_in_s";
-/// Longest time a rule may have, in seconds.
+const BODY: &str = "the body must be {\"kind\":\"client_id|username|address\",\"include\":\"…\",\"excludes\":[…],\"expires_in_s\":60,\"remark\":\"…\"}; kind and include are required; expires_at (Unix time in milliseconds) may replace expires_in_s";
+/// Maximum lifetime of a block rule or token that is set with `expires_in_s`.
 const EXPIRES_IN_S_MAX: u64 = 10 * 366 * 24 * 3_600;
 
 #[derive(Serialize, ToSchema)]
@@ -59,7 +59,7 @@ fn view(rule: &BlockRule) -> ShownBlockRule {
     }
 }
 
-/// When something expires: at a time, or after a while, or never.
+/// Returns the expiry time for an absolute `at` or a relative `in_s`, or `None` if neither is set.
 pub(in crate::management) fn expiry(
     call: &Call<'_>,
     at: Option<u64>,
@@ -67,7 +67,7 @@ pub(in crate::management) fn expiry(
 ) -> Result<Option<ClusterTime>, Problem> {
     let wrong = Problem::invalid(
         "invalid_expiry",
-        "expires_in_s is 1 to 316224000, expires_at lies ahead, and only one of them is there",
+        "set either expires_in_s (1 to 316224000) or expires_at (a time in the future), not both",
     );
     let now = call.parts.access.now();
     match (at, in_s) {
@@ -78,11 +78,11 @@ pub(in crate::management) fn expiry(
     }
 }
 
-/// Block rules that have not expired.
+/// Lists the block rules that have not expired.
 #[utoipa::path(
     get,
     path = "/api/v1/block-rules",
-    responses((status = 200, description = "done", body = BlockRules)),
+    responses((status = 200, description = "success", body = BlockRules)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let now = call.parts.access.now();
@@ -93,12 +93,12 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     Ok(json(StatusCode::OK, &BlockRules { block_rules }))
 }
 
-/// One block rule.
+/// Returns one block rule.
 #[utoipa::path(
     get,
     path = "/api/v1/block-rules/{name}",
-    params(("name" = String, Path, description = "the rule", min_length = 1)),
-    responses((status = 200, description = "done", body = ShownBlockRule)),
+    params(("name" = String, Path, description = "the name of the block rule", min_length = 1)),
+    responses((status = 200, description = "success", body = ShownBlockRule)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
     shown(call, request, StatusCode::OK, name)
@@ -111,13 +111,13 @@ fn shown(call: &Call<'_>, request: &Request, status: StatusCode, name: &str) -> 
     Ok(condition::tagged(request, status, rule.tag(), &view(&rule)))
 }
 
-/// Adds or replaces a block rule.
+/// Creates or replaces a block rule.
 #[utoipa::path(
     put,
     path = "/api/v1/block-rules/{name}",
-    params(("name" = String, Path, description = "the rule", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *"), ("If-None-Match" = Option<String>, Header, description = "* to make only what is not there")),
+    params(("name" = String, Path, description = "the name of the block rule", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
     request_body = GivenBlockRule,
-    responses((status = 200, description = "replaced", body = ShownBlockRule), (status = 201, description = "made", body = ShownBlockRule)),
+    responses((status = 200, description = "replaced", body = ShownBlockRule), (status = 201, description = "created", body = ShownBlockRule)),
 )]
 pub(in crate::management) async fn put(
     call: &Call<'_>,
@@ -127,7 +127,7 @@ pub(in crate::management) async fn put(
     let only_if = condition::of(request)?;
     let given: GivenBlockRule = body(request, BODY).await?;
     if given.name.as_ref().is_some_and(|other| *other != name) {
-        return Err(Problem::invalid("invalid_block_rule", "the body names another block rule than the path"));
+        return Err(Problem::invalid("invalid_block_rule", "the name in the body does not match the name in the path"));
     }
     let rule = BlockRule {
         name: name.clone(),
@@ -151,8 +151,8 @@ pub(in crate::management) async fn put(
 #[utoipa::path(
     delete,
     path = "/api/v1/block-rules/{name}",
-    params(("name" = String, Path, description = "the rule", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *")),
-    responses((status = 204, description = "done")),
+    params(("name" = String, Path, description = "the name of the block rule", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
+    responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn delete(
     call: &Call<'_>,

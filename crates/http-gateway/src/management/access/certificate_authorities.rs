@@ -1,4 +1,4 @@
-//! Authorities that may sign certificates of devices.
+//! Endpoints for the certificate authorities that sign device certificates.
 
 use crate::management::{Call, body, condition};
 use crate::{error_response::Problem, response::json};
@@ -11,9 +11,10 @@ use rollcall_tls::{given_certificate, is_signed_by};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-const BODY: &str = "a certificate authority is {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"verification_certificate\":\"…\",\"state\":\"ACTIVE|INACTIVE\"}; state may be left out and is ACTIVE then, and so may verification_certificate";
-const UNPROVED: &str = "the verification certificate is not signed by this authority for the common name that is the cluster's id, as GET /api/v1/cluster tells it";
-const STATE_BODY: &str = "a state is {\"state\":\"ACTIVE|INACTIVE\"}";
+const BODY: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"verification_certificate\":\"…\",\"state\":\"ACTIVE|INACTIVE\"}; only certificate is required; state defaults to ACTIVE";
+const UNPROVED: &str = "the verification certificate must be signed by this authority, and its common name must be the cluster id \
+ from GET /api/v1/cluster";
+const STATE_BODY: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE\"}";
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
@@ -35,13 +36,13 @@ struct Shown {
     id: String,
     common_name: String,
     state: State,
-    /// Seconds since the Unix epoch, as the one below.
+    /// Unix time in seconds, like `not_after`.
     not_before: u64,
     not_after: u64,
-    /// Milliseconds of cluster time, as the one below.
+    /// Unix time in milliseconds, like `changed_at`.
     registered_at: u64,
     changed_at: u64,
-    /// PEM.
+    /// The certificate in PEM format.
     certificate: String,
 }
 
@@ -50,7 +51,8 @@ struct Shown {
 #[schema(as = GivenAuthority)]
 struct Given {
     certificate: String,
-    /// One that the authority signed for the common name that is this cluster's id: proves that its key is at hand.
+    /// Proves possession of the private key: a certificate signed by this authority, with the cluster id as its common
+    /// name.
     #[serde(default)]
     verification_certificate: Option<String>,
     #[serde(default)]
@@ -77,18 +79,18 @@ fn view(id: &str, authority: &Authority) -> Shown {
     }
 }
 
-/// RFC 7468.
+/// Encodes a DER certificate as PEM (RFC 7468).
 fn pem(der: &[u8]) -> String {
     let text = STANDARD.encode(der);
     let lines: Vec<&str> = text.as_bytes().chunks(64).filter_map(|line| std::str::from_utf8(line).ok()).collect();
     format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
 }
 
-/// All of them.
+/// Lists the certificate authorities.
 #[utoipa::path(
     get,
     path = "/api/v1/certificate-authorities",
-    responses((status = 200, description = "done", body = Authorities)),
+    responses((status = 200, description = "success", body = Authorities)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let certificate_authorities =
@@ -96,12 +98,12 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     Ok(json(StatusCode::OK, &Authorities { certificate_authorities }))
 }
 
-/// One of them.
+/// Returns one certificate authority.
 #[utoipa::path(
     get,
     path = "/api/v1/certificate-authorities/{id}",
-    params(("id" = String, Path, description = "the authority", min_length = 1)),
-    responses((status = 200, description = "done", body = Shown)),
+    params(("id" = String, Path, description = "the id of the certificate authority", min_length = 1)),
+    responses((status = 200, description = "success", body = Shown)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
     shown(call, request, StatusCode::OK, id)
@@ -113,13 +115,13 @@ fn shown(call: &Call<'_>, request: &Request, status: StatusCode, id: &str) -> Re
     Ok(condition::tagged(request, status, authority.tag(), &view(id, &authority)))
 }
 
-/// Registers one.
+/// Registers a certificate authority.
 #[utoipa::path(
     post,
     path = "/api/v1/certificate-authorities",
-    params(("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *"), ("If-None-Match" = Option<String>, Header, description = "* to make only what is not there")),
+    params(("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
     request_body = Given,
-    responses((status = 200, description = "it was registered", body = Shown), (status = 201, description = "made", body = Shown)),
+    responses((status = 200, description = "already registered", body = Shown), (status = 201, description = "created", body = Shown)),
 )]
 pub(in crate::management) async fn register(
     call: &Call<'_>,
@@ -128,10 +130,12 @@ pub(in crate::management) async fn register(
     let only_if = condition::of(request)?;
     let given: Given = body(request, BODY).await?;
     let wrong = |detail| Problem::invalid("invalid_certificate", detail);
-    let read =
-        given_certificate(&given.certificate).ok_or(wrong("the certificate is not one X.509 certificate in PEM"))?;
+    let read = given_certificate(&given.certificate)
+        .ok_or(wrong("certificate must be exactly one X.509 certificate in PEM format"))?;
     if !read.is_authority {
-        return Err(wrong("the certificate is none of an authority: it may not sign others (basic constraints)"));
+        return Err(wrong(
+            "the certificate is not a CA certificate: its basic constraints do not allow signing certificates",
+        ));
     }
     if let Some(proof) = &given.verification_certificate {
         let cluster = call.look(|state| state.facts().map(|facts| facts.cluster_id.clone()))?;
@@ -156,13 +160,13 @@ pub(in crate::management) async fn register(
     shown(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &id)
 }
 
-/// Gives it another state, and closes who rests on one that is not active.
+/// Sets the state of a certificate authority. Deactivating it closes the connections that depend on it.
 #[utoipa::path(
     put,
     path = "/api/v1/certificate-authorities/{id}",
-    params(("id" = String, Path, description = "the authority", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *"), ("If-None-Match" = Option<String>, Header, description = "* to make only what is not there")),
+    params(("id" = String, Path, description = "the id of the certificate authority", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
     request_body = GivenState,
-    responses((status = 200, description = "done", body = Shown)),
+    responses((status = 200, description = "success", body = Shown)),
 )]
 pub(in crate::management) async fn set_state(
     call: &Call<'_>,
@@ -176,12 +180,12 @@ pub(in crate::management) async fn set_state(
     shown(call, request, StatusCode::OK, &id)
 }
 
-/// Deletes it.
+/// Deletes a certificate authority.
 #[utoipa::path(
     delete,
     path = "/api/v1/certificate-authorities/{id}",
-    params(("id" = String, Path, description = "the authority", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *"), ("If-None-Match" = Option<String>, Header, description = "* to make only what is not there")),
-    responses((status = 204, description = "done")),
+    params(("id" = String, Path, description = "the id of the certificate authority", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
+    responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn delete(
     call: &Call<'_>,

@@ -1,4 +1,4 @@
-//! Certificates of devices: one device, one certificate.
+//! Endpoints for device certificates, each of which identifies one device.
 
 use crate::management::{Call, body, condition, schemas::CertificateStateName};
 use crate::{error_response::Problem, request::parameters::Parameters, response::json};
@@ -11,18 +11,18 @@ use serde::{Deserialize, Serialize};
 use std::ops::Bound::{Excluded, Unbounded};
 use utoipa::ToSchema;
 
-/// Certificates on a page where none is said, and at most.
+/// The default and the maximum page size.
 const PAGE: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["after", "limit", "authority", "state"];
-const LIMIT: &str = "limit is 1 to 1000";
-const BODY: &str = "a device certificate is {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"client_id\":\"…\",\"state\":\"ACTIVE|INACTIVE|PENDING_ACTIVATION\"}; certificate is needed, and state is ACTIVE where it is left out";
-const STATE_BODY: &str = "a state is {\"state\":\"ACTIVE|INACTIVE|REVOKED\"}";
+const LIMIT: &str = "limit must be an integer from 1 to 1000";
+const BODY: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"client_id\":\"…\",\"state\":\"ACTIVE|INACTIVE|PENDING_ACTIVATION\"}; only certificate is required; state defaults to ACTIVE";
+const STATE_BODY: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE|REVOKED\"}";
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Certificates)]
 struct Page {
     certificates: Vec<Shown>,
-    /// What `after` of the next page is; null on the last one.
+    /// The value of `after` for the next page; null on the last page.
     next: Option<String>,
 }
 
@@ -36,12 +36,12 @@ struct Shown {
     client_id: Option<String>,
     #[schema(value_type = CertificateStateName)]
     state: CertificateState,
-    /// `API` or `JITP`.
+    /// How it was registered: `API`, or `JITP` (just-in-time provisioning).
     source: &'static str,
-    /// Seconds since the Unix epoch, as the one below.
+    /// Unix time in seconds, like `not_after`.
     not_before: u64,
     not_after: u64,
-    /// Milliseconds of cluster time, as the one below.
+    /// Unix time in milliseconds, like `changed_at`.
     registered_at: u64,
     changed_at: u64,
 }
@@ -82,12 +82,12 @@ fn view(id: &str, certificate: &DeviceCertificate) -> Shown {
     }
 }
 
-/// All of them.
+/// Lists the device certificates.
 #[utoipa::path(
     get,
     path = "/api/v1/certificates",
-    params(("after" = Option<String>, Query, description = "`next` of the page before"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000), ("authority" = Option<String>, Query), ("state" = Option<CertificateStateName>, Query)),
-    responses((status = 200, description = "done", body = Page)),
+    params(("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000), ("authority" = Option<String>, Query), ("state" = Option<CertificateStateName>, Query)),
+    responses((status = 200, description = "success", body = Page)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true)?;
@@ -108,12 +108,12 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     Ok(json(StatusCode::OK, &page))
 }
 
-/// One of them.
+/// Returns one device certificate.
 #[utoipa::path(
     get,
     path = "/api/v1/certificates/{id}",
-    params(("id" = String, Path, description = "the certificate", min_length = 1)),
-    responses((status = 200, description = "done", body = Shown)),
+    params(("id" = String, Path, description = "the id of the device certificate", min_length = 1)),
+    responses((status = 200, description = "success", body = Shown)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
     shown(call, request, StatusCode::OK, id)
@@ -125,13 +125,13 @@ fn shown(call: &Call<'_>, request: &Request, status: StatusCode, id: &str) -> Re
     Ok(condition::tagged(request, status, certificate.tag(), &view(id, &certificate)))
 }
 
-/// Registers one.
+/// Registers a device certificate.
 #[utoipa::path(
     post,
     path = "/api/v1/certificates",
-    params(("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *"), ("If-None-Match" = Option<String>, Header, description = "* to make only what is not there")),
+    params(("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
     request_body = Given,
-    responses((status = 200, description = "it was registered", body = Shown), (status = 201, description = "made", body = Shown)),
+    responses((status = 200, description = "already registered", body = Shown), (status = 201, description = "created", body = Shown)),
 )]
 pub(in crate::management) async fn register(
     call: &Call<'_>,
@@ -140,22 +140,23 @@ pub(in crate::management) async fn register(
     let only_if = condition::of(request)?;
     let given: Given = body(request, BODY).await?;
     let wrong = |detail| Problem::invalid("invalid_certificate", detail);
-    let read =
-        given_certificate(&given.certificate).ok_or(wrong("the certificate is not one X.509 certificate in PEM"))?;
+    let read = given_certificate(&given.certificate)
+        .ok_or(wrong("certificate must be exactly one X.509 certificate in PEM format"))?;
     let state = given.state.unwrap_or(CertificateState::Active);
     if state == CertificateState::Revoked {
-        return Err(wrong("a certificate is registered before it is revoked"));
+        return Err(wrong("cannot register a certificate as REVOKED; register it first, then revoke it"));
     }
     if given.client_id.as_ref().is_some_and(|id| rollcall_types::ClientId::new(id).is_err()) {
-        return Err(wrong("client_id is none that a client may have"));
+        return Err(wrong("client_id is not a valid client id"));
     }
     let known: Vec<(String, Vec<u8>)> = call.look(|state| {
         let all = state.access().authorities().iter();
         all.map(|(id, authority)| (id.clone(), authority.der.clone())).collect()
     })?;
     let signer = known.into_iter().find(|(_, authority)| is_signed_by(&read.der, authority));
-    let (authority, _) =
-        signer.ok_or(wrong("no registered certificate authority signed it; register the authority first"))?;
+    let (authority, _) = signer.ok_or(wrong(
+        "the certificate is not signed by a registered certificate authority; register the authority first",
+    ))?;
     let id = certificate_id(&read.certificate.fingerprint);
     let certificate = DeviceCertificate {
         serial: read.certificate.serial.clone(),
@@ -175,13 +176,13 @@ pub(in crate::management) async fn register(
     shown(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &id)
 }
 
-/// Gives it another state, and closes who rests on one that is not active.
+/// Sets the state of a device certificate. Deactivating or revoking it closes the connections that depend on it.
 #[utoipa::path(
     put,
     path = "/api/v1/certificates/{id}",
-    params(("id" = String, Path, description = "the certificate", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *"), ("If-None-Match" = Option<String>, Header, description = "* to make only what is not there")),
+    params(("id" = String, Path, description = "the id of the device certificate", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
     request_body = GivenState,
-    responses((status = 200, description = "done", body = Shown)),
+    responses((status = 200, description = "success", body = Shown)),
 )]
 pub(in crate::management) async fn set_state(
     call: &Call<'_>,
@@ -197,12 +198,12 @@ pub(in crate::management) async fn set_state(
     shown(call, request, StatusCode::OK, &id)
 }
 
-/// Deletes it.
+/// Deletes a device certificate.
 #[utoipa::path(
     delete,
     path = "/api/v1/certificates/{id}",
-    params(("id" = String, Path, description = "the certificate", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *"), ("If-None-Match" = Option<String>, Header, description = "* to make only what is not there")),
-    responses((status = 204, description = "done")),
+    params(("id" = String, Path, description = "the id of the device certificate", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
+    responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn delete(
     call: &Call<'_>,

@@ -1,4 +1,4 @@
-//! Which rule decides about a request that somebody might make.
+//! Dry-run authorization: reports which rule would allow or deny a request.
 
 use crate::management::{
     Call,
@@ -19,7 +19,7 @@ use std::{
 };
 use utoipa::ToSchema;
 
-const BODY: &str = "a question is {\"action\":\"connect|pub|sub\",\"topic\":…,\"client_id\":…,\"username\":…,\"role\":…,\"ip\":…,\"qos\":0,\"retain\":false,\"superuser\":false,\"certificate\":{\"common_name\":…},\"acl\":[…]}; pub and sub need topic and client_id";
+const BODY: &str = "the body must be {\"action\":\"connect|pub|sub\",\"topic\":…,\"client_id\":…,\"username\":…,\"role\":…,\"ip\":…,\"qos\":0,\"retain\":false,\"superuser\":false,\"certificate\":{\"common_name\":…},\"acl\":[…]}; pub and sub require topic and client_id";
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -67,16 +67,16 @@ struct Explained {
     allowed: bool,
     decided_by: &'static str,
     rule: Option<String>,
-    /// Whether a stored user has that name. One that has not comes in only if another authenticator accepts it.
+    /// Whether a stored user has this name. If not, the user can connect only through another authenticator.
     stored_user: bool,
 }
 
-/// Which rule decides about a request that somebody might make.
+/// Evaluates a hypothetical request and returns the authorization decision and the rule that made it.
 #[utoipa::path(
     post,
     path = "/api/v1/policies/explain",
     request_body = GivenQuestion,
-    responses((status = 200, description = "done", body = Explained)),
+    responses((status = 200, description = "success", body = Explained)),
 )]
 pub(in crate::management) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let given: GivenQuestion = body(request, BODY).await?;
@@ -91,7 +91,7 @@ pub(in crate::management) async fn explain(call: &Call<'_>, request: &mut Reques
     };
     if !topic_is_right {
         return Err(Problem::bad_topic(
-            "nobody can do that: messages go to a topic without wildcards, subscriptions to a filter",
+            "invalid topic: pub requires a topic name without wildcards, and sub requires a valid topic filter",
         ));
     }
     let qos = match given.qos {
@@ -102,7 +102,7 @@ pub(in crate::management) async fn explain(call: &Call<'_>, request: &mut Reques
     };
     let own_rules = given.acl.as_deref().map(OwnRules::of_claims).transpose();
     let own_rules = own_rules.map_err(|error| Problem::invalid("invalid_acl", sentence(&error)))?;
-    // Where no role is said, that of the stored user of the name.
+    // The role defaults to that of the stored user with this name.
     let stored = call.look(|state| state.user(&given.username).map(|user| user.role))?;
     let account = Account {
         superuser: given.superuser,

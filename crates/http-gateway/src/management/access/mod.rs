@@ -1,4 +1,4 @@
-//! Calls about who may do what.
+//! Management endpoints for authentication, authorization and auditing.
 
 pub(crate) mod audit;
 pub(crate) mod authenticators;

@@ -1,4 +1,4 @@
-//! Policies, in the order they are tried.
+//! Endpoints for the ordered list of authorization policies.
 
 use crate::management::{
     Call, body, condition,
@@ -11,8 +11,9 @@ use rollcall_cluster::{Action, Effect, MOSQUITTO_VARIABLE_HINT, ManagedChange, P
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-const BODY: &str = "a policy is {\"effect\":\"allow|deny\",\"actions\":[\"connect|pub|sub\"],\"resources\":[…],\"client_id\":…,\"username\":…,\"ip\":…,\"qos\":[0,1,2],\"retain\":1|2|3}; effect and actions are needed";
-const PLACE_BODY: &str = "a place is {\"place\":0} for the first, and so on; beyond the end means the end";
+const BODY: &str = "the body must be {\"effect\":\"allow|deny\",\"actions\":[\"connect|pub|sub\"],\"resources\":[…],\"client_id\":…,\"username\":…,\"ip\":…,\"qos\":[0,1,2],\"retain\":1|2|3}; effect and actions are required";
+const PLACE_BODY: &str =
+    "the body must be {\"place\":0} with a zero-based position; a position beyond the end moves the policy to the end";
 
 #[derive(Serialize, ToSchema)]
 struct Policies {
@@ -20,7 +21,7 @@ struct Policies {
     policies: Vec<Policy>,
 }
 
-/// A policy whose name stands in the path.
+/// A policy to create or replace. Its name comes from the path.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct GivenPolicy {
@@ -51,23 +52,23 @@ struct GivenPlace {
     place: u32,
 }
 
-/// Policies in the order they are tried.
+/// Lists the policies in evaluation order.
 #[utoipa::path(
     get,
     path = "/api/v1/policies",
-    responses((status = 200, description = "done", body = Policies)),
+    responses((status = 200, description = "success", body = Policies)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let policies = call.look(|state| state.policies().to_vec())?;
     Ok(json(StatusCode::OK, &Policies { policies }))
 }
 
-/// One policy.
+/// Returns one policy.
 #[utoipa::path(
     get,
     path = "/api/v1/policies/{name}",
-    params(("name" = String, Path, description = "the policy", min_length = 1)),
-    responses((status = 200, description = "done", body = PolicyShape)),
+    params(("name" = String, Path, description = "the name of the policy", min_length = 1)),
+    responses((status = 200, description = "success", body = PolicyShape)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
     shown(call, request, StatusCode::OK, name)
@@ -79,13 +80,13 @@ fn shown(call: &Call<'_>, request: &Request, status: StatusCode, name: &str) -> 
     Ok(condition::tagged(request, status, policy.tag(), &policy))
 }
 
-/// Replaces a policy where it stands, or adds it at the end.
+/// Replaces a policy in its current position, or appends a new one.
 #[utoipa::path(
     put,
     path = "/api/v1/policies/{name}",
-    params(("name" = String, Path, description = "the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *"), ("If-None-Match" = Option<String>, Header, description = "* to make only what is not there")),
+    params(("name" = String, Path, description = "the name of the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
     request_body = GivenPolicy,
-    responses((status = 200, description = "replaced", body = PolicyShape), (status = 201, description = "made", body = PolicyShape)),
+    responses((status = 200, description = "replaced", body = PolicyShape), (status = 201, description = "created", body = PolicyShape)),
 )]
 pub(in crate::management) async fn put(
     call: &Call<'_>,
@@ -95,7 +96,7 @@ pub(in crate::management) async fn put(
     let only_if = condition::of(request)?;
     let given: GivenPolicy = body(request, BODY).await?;
     if given.name.as_ref().is_some_and(|other| *other != name) {
-        return Err(Problem::invalid("invalid_policy", "the body names another policy than the path"));
+        return Err(Problem::invalid("invalid_policy", "the name in the body does not match the name in the path"));
     }
     let policy = Policy {
         name: name.clone(),
@@ -122,8 +123,8 @@ pub(in crate::management) async fn put(
 #[utoipa::path(
     delete,
     path = "/api/v1/policies/{name}",
-    params(("name" = String, Path, description = "the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *")),
-    responses((status = 204, description = "done")),
+    params(("name" = String, Path, description = "the name of the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
+    responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn delete(
     call: &Call<'_>,
@@ -135,13 +136,13 @@ pub(in crate::management) async fn delete(
     Ok(condition::no_content())
 }
 
-/// Moves a policy within the order.
+/// Moves a policy to another position in the evaluation order.
 #[utoipa::path(
     put,
     path = "/api/v1/policies/{name}/place",
-    params(("name" = String, Path, description = "the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *")),
+    params(("name" = String, Path, description = "the name of the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
     request_body = GivenPlace,
-    responses((status = 204, description = "done")),
+    responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn move_to(
     call: &Call<'_>,
@@ -154,23 +155,26 @@ pub(in crate::management) async fn move_to(
     Ok(condition::no_content())
 }
 
-/// Why a policy or block rule is not acceptable, in fixed words.
+/// Returns the static error detail for an invalid policy or block rule.
 pub(in crate::management) fn sentence(error: &PolicyError) -> &'static str {
     match error {
-        PolicyError::Name => "a name has 1 to 1024 bytes, and a remark at most 1024",
-        PolicyError::NoAction => "a policy needs at least one action of connect, pub, sub",
-        PolicyError::TooManyResources => "a policy has at most 100 resources",
-        PolicyError::PatternLength => "a pattern has 1 to 1024 bytes",
+        PolicyError::Name => "a name must be 1 to 1024 bytes long, and a remark at most 1024 bytes",
+        PolicyError::NoAction => "a policy needs at least one action: connect, pub or sub",
+        PolicyError::TooManyResources => "a policy may have at most 100 resources",
+        PolicyError::PatternLength => "a pattern must be 1 to 1024 bytes long",
         PolicyError::UnknownVariable(_) => {
-            "a variable is ${ClientId}, ${Username} or ${Certificate.Subject.…} with CommonName, Country, Organization, \
-             OrganizationalUnit, State or SerialNumber, each perhaps with .substring(begin) or .substring(begin,end)"
+            "unknown variable; use ${ClientId}, ${Username} or ${Certificate.Subject.…} with CommonName, \
+             Country, Organization, OrganizationalUnit, State or SerialNumber, optionally followed by \
+             .substring(begin) or .substring(begin,end)"
         }
         PolicyError::Wildcard(_) => "in a resource, + must be a whole level and # the whole last level",
-        PolicyError::Address(_) => "an address is an IP address or a CIDR block such as 192.0.2.0/24",
-        PolicyError::Qos(_) => "qos holds 0, 1 and 2 only",
-        PolicyError::NoQos => "qos names at least one of 0, 1, 2",
-        PolicyError::NoTopic => "an entry of an acl names its topics",
-        PolicyError::TooManyExcludes => "a block rule has at most 10 excludes",
-        PolicyError::Retain(_) => "retain is 1 (retained only), 2 (others only) or 3 (both)",
+        PolicyError::Address(_) => "an address must be an IP address or a CIDR block such as 192.0.2.0/24",
+        PolicyError::Qos(_) => "qos may contain only 0, 1 and 2",
+        PolicyError::NoQos => "qos must contain at least one of 0, 1 and 2",
+        PolicyError::NoTopic => "an acl entry must list its topics",
+        PolicyError::TooManyExcludes => "a block rule may have at most 10 excludes",
+        PolicyError::Retain(_) => {
+            "retain must be 1 (retained messages only), 2 (non-retained messages only) or 3 (both)"
+        }
     }
 }

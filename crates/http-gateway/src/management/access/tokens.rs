@@ -1,4 +1,4 @@
-//! Tokens of the management API. What a holder presents is shown once, when the token is made.
+//! Endpoints for management API tokens. A token's secret is returned only once, when the token is created.
 
 use crate::management::{Call, access::block_rules::expiry, body, condition, schemas::RoleName};
 use crate::{error_response::Problem, response::json};
@@ -8,7 +8,7 @@ use rollcall_cluster::{ApiToken, Condition, ManagedChange, Role, TOKEN_REMARK_BY
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-const BODY: &str = "a token is {\"role\":\"viewer|operator|admin\",\"expires_in_s\":3600,\"remark\":\"…\"}; role is needed, and expires_at in milliseconds of cluster time may stand for expires_in_s";
+const BODY: &str = "the body must be {\"role\":\"viewer|operator|admin\",\"expires_in_s\":3600,\"remark\":\"…\"}; role is required; expires_at (Unix time in milliseconds) may replace expires_in_s";
 
 #[derive(Serialize, ToSchema)]
 struct Tokens {
@@ -29,7 +29,7 @@ struct ShownToken {
 
 #[derive(Serialize, ToSchema)]
 struct Issued {
-    /// What the holder presents; nobody is told a second time.
+    /// The bearer token. It is returned only in this response.
     token: String,
     #[serde(flatten)]
     shown: ShownToken,
@@ -59,11 +59,11 @@ fn view(token: &ApiToken) -> ShownToken {
     }
 }
 
-/// Tokens without their secrets.
+/// Lists the API tokens, without their secrets.
 #[utoipa::path(
     get,
     path = "/api/v1/tokens",
-    responses((status = 200, description = "done", body = Tokens)),
+    responses((status = 200, description = "success", body = Tokens)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let now = call.parts.access.now();
@@ -74,12 +74,12 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     Ok(json(StatusCode::OK, &Tokens { tokens }))
 }
 
-/// One token.
+/// Returns one API token, without its secret.
 #[utoipa::path(
     get,
     path = "/api/v1/tokens/{id}",
-    params(("id" = String, Path, description = "the token", min_length = 1)),
-    responses((status = 200, description = "done", body = ShownToken)),
+    params(("id" = String, Path, description = "the id of the token", min_length = 1)),
+    responses((status = 200, description = "success", body = ShownToken)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
     let now = call.parts.access.now();
@@ -88,20 +88,20 @@ pub(in crate::management) fn get(call: &Call<'_>, request: &Request, id: &str) -
     Ok(condition::tagged(request, StatusCode::OK, token.tag(), &view(&token)))
 }
 
-/// Makes a token, which is shown this once.
+/// Creates an API token. Its secret is returned only in this response.
 #[utoipa::path(
     post,
     path = "/api/v1/tokens",
     request_body = GivenToken,
-    responses((status = 201, description = "made", body = Issued)),
+    responses((status = 201, description = "created", body = Issued)),
 )]
 pub(in crate::management) async fn issue(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let given: GivenToken = body(request, BODY).await?;
     if given.role == Role::Client {
-        return Err(Problem::invalid("invalid_token", "a token has role viewer, operator or admin"));
+        return Err(Problem::invalid("invalid_token", "a token's role must be viewer, operator or admin"));
     }
     if given.remark.len() > TOKEN_REMARK_BYTES_MAX {
-        return Err(Problem::invalid("invalid_token", "a remark has at most 256 bytes"));
+        return Err(Problem::invalid("invalid_token", "remark must be at most 256 bytes long"));
     }
     let expires_at = expiry(call, given.expires_at, given.expires_in_s)?;
     let issued = call.parts.access.issue_token();
@@ -119,12 +119,12 @@ pub(in crate::management) async fn issue(call: &Call<'_>, request: &mut Request)
     Ok(json(StatusCode::CREATED, &Issued { token: issued.presented, shown }))
 }
 
-/// Deletes a token.
+/// Deletes an API token.
 #[utoipa::path(
     delete,
     path = "/api/v1/tokens/{id}",
-    params(("id" = String, Path, description = "the token", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *")),
-    responses((status = 204, description = "done")),
+    params(("id" = String, Path, description = "the id of the token", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
+    responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn delete(
     call: &Call<'_>,

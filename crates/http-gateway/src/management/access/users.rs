@@ -1,4 +1,4 @@
-//! Users: names and roles. Their passwords go in and never come out, not even as hashes.
+//! Endpoints for users and their roles. Responses never contain passwords or password hashes.
 
 use crate::management::{
     Call, body, condition,
@@ -16,27 +16,26 @@ use std::{
 };
 use utoipa::ToSchema;
 
-/// Users on a page where none is said, and at most.
+/// The default and the maximum page size.
 const PAGE: (u64, u64) = (100, 1_000);
-/// Longest password, in bytes.
 const PASSWORD_BYTES_MAX: usize = 1_024;
 const PARAMETERS: &[&str] = &["after", "limit"];
-const LIMIT: &str = "limit is 1 to 1000";
-const BODY: &str = "a user is {\"role\":\"client|viewer|operator|admin\",\"password\":\"…\"}; of one that exists either may be left out";
-const PASSWORD_BODY: &str = "a password is {\"password\":\"…\"}";
+const LIMIT: &str = "limit must be an integer from 1 to 1000";
+const BODY: &str = "the body must be {\"role\":\"client|viewer|operator|admin\",\"password\":\"…\"}; for an existing user, either field may be omitted";
+const PASSWORD_BODY: &str = "the body must be {\"password\":\"…\"}";
 
 #[derive(Serialize)]
 struct Shown<'a> {
     username: &'a str,
     role: Role,
-    /// Whether the password can be proved by SCRAM-SHA-256.
+    /// Whether the user can authenticate with SCRAM-SHA-256.
     scram: bool,
 }
 
 #[derive(Serialize, ToSchema)]
 struct Users {
     users: Vec<ShownOwned>,
-    /// What `after` of the next page is; null on the last one.
+    /// The value of `after` for the next page; null on the last page.
     next: Option<String>,
 }
 
@@ -48,8 +47,8 @@ struct ShownOwned {
     role: Role,
 }
 
-/// No `Debug`: it holds a password.
-#[derive(Deserialize, ToSchema)]
+/// A user to create or update. A new user requires a password.
+#[derive(Deserialize, ToSchema)] // No `Debug`, because this type holds a password.
 #[serde(deny_unknown_fields)]
 struct GivenUser {
     #[serde(default)]
@@ -67,12 +66,12 @@ struct GivenPassword {
     password: String,
 }
 
-/// Users by name.
+/// Lists the users, sorted by name.
 #[utoipa::path(
     get,
     path = "/api/v1/users",
-    params(("after" = Option<String>, Query, description = "`next` of the page before"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "done", body = Users)),
+    params(("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = Users)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true)?;
@@ -89,12 +88,12 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     Ok(json(StatusCode::OK, &page))
 }
 
-/// One user.
+/// Returns one user.
 #[utoipa::path(
     get,
     path = "/api/v1/users/{username}",
-    params(("username" = String, Path, description = "the user", min_length = 1)),
-    responses((status = 200, description = "done", body = UserShape)),
+    params(("username" = String, Path, description = "the user name", min_length = 1)),
+    responses((status = 200, description = "success", body = UserShape)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
     shown(call, request, StatusCode::OK, name)
@@ -109,13 +108,13 @@ fn shown(call: &Call<'_>, request: &Request, status: StatusCode, name: &str) -> 
     Ok(condition::tagged(request, status, tag, &Shown { username: name, role, scram }))
 }
 
-/// Adds or changes a user.
+/// Creates or updates a user.
 #[utoipa::path(
     put,
     path = "/api/v1/users/{username}",
-    params(("username" = String, Path, description = "the user", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *"), ("If-None-Match" = Option<String>, Header, description = "* to make only what is not there")),
+    params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
     request_body = GivenUser,
-    responses((status = 200, description = "changed", body = UserShape), (status = 201, description = "made", body = UserShape)),
+    responses((status = 200, description = "updated", body = UserShape), (status = 201, description = "created", body = UserShape)),
 )]
 pub(in crate::management) async fn put(
     call: &Call<'_>,
@@ -125,14 +124,17 @@ pub(in crate::management) async fn put(
     let only_if = condition::of(request)?;
     let given: GivenUser = body(request, BODY).await?;
     if given.username.as_ref().is_some_and(|name| *name != username) {
-        return Err(Problem::invalid("invalid_user", "the body names another user than the path"));
+        return Err(Problem::invalid(
+            "invalid_user",
+            "the username in the body does not match the username in the path",
+        ));
     }
     let present = call.look(|state| state.user(&username).map(|user| user.role))?;
     let status = if present.is_some() { StatusCode::OK } else { StatusCode::CREATED };
     let mut keys = None;
     let change = match (given.password, given.role, present) {
         (Some(password), role, present) => {
-            // Checked before the hash is paid for.
+            // Validate the user first, because hashing is expensive.
             let user = |password_hash| User {
                 username: username.clone(),
                 password_hash,
@@ -152,13 +154,13 @@ pub(in crate::management) async fn put(
     shown(call, request, status, &username)
 }
 
-/// Gives a user another password.
+/// Changes a user's password.
 #[utoipa::path(
     put,
     path = "/api/v1/users/{username}/password",
-    params(("username" = String, Path, description = "the user", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *")),
+    params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
     request_body = GivenPassword,
-    responses((status = 204, description = "done")),
+    responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn set_password(
     call: &Call<'_>,
@@ -180,8 +182,8 @@ pub(in crate::management) async fn set_password(
 #[utoipa::path(
     delete,
     path = "/api/v1/users/{username}",
-    params(("username" = String, Path, description = "the user", min_length = 1), ("If-Match" = Option<String>, Header, description = "a tag as ETag gave it, or *")),
-    responses((status = 204, description = "done")),
+    params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
+    responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn delete(
     call: &Call<'_>,
@@ -193,7 +195,7 @@ pub(in crate::management) async fn delete(
     Ok(condition::no_content())
 }
 
-/// The keys for SCRAM-SHA-256 that go behind a password, where they are wanted.
+/// Returns the change that stores the SCRAM-SHA-256 keys for a new password, or `None` if no keys were derived.
 fn keys_of(username: &str, hashed: &HashedPassword) -> Option<ManagedChange> {
     let (username, password_hash) = (username.to_owned(), PasswordHash(hashed.hash.clone()));
     hashed.scram_keys.clone().map(|keys| ManagedChange::SetScramKeys { username, password_hash, keys })
@@ -201,7 +203,7 @@ fn keys_of(username: &str, hashed: &HashedPassword) -> Option<ManagedChange> {
 
 async fn set_keys(call: &Call<'_>, keys: Option<ManagedChange>) -> Result<(), Problem> {
     match keys {
-        // The password is another by now, and has keys of its own.
+        // A failed precondition means that the password has changed again and has its own keys.
         Some(change) => match call.change(Condition::Always, change).await {
             Err(problem) if problem == Problem::PRECONDITION_FAILED => Ok(()),
             outcome => outcome,
@@ -212,7 +214,7 @@ async fn set_keys(call: &Call<'_>, keys: Option<ManagedChange>) -> Result<(), Pr
 
 async fn hash(call: &Call<'_>, password: String) -> Result<HashedPassword, Problem> {
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
-        return Err(Problem::invalid("invalid_password", "a password has 1 to 1024 bytes"));
+        return Err(Problem::invalid("invalid_password", "a password must be 1 to 1024 bytes long"));
     }
     let future = pin!(call.parts.access.hash_password(password));
     let unavailable = Problem::NO_CLUSTER_YET;
@@ -221,9 +223,9 @@ async fn hash(call: &Call<'_>, password: String) -> Result<HashedPassword, Probl
 
 fn problem(error: UserError) -> Problem {
     let detail = match error {
-        UserError::NoName => "a user needs a name",
-        UserError::NameTooLong => "a user name has at most 256 bytes",
-        UserError::NameUnusable => "a user name holds neither a colon nor a control character",
+        UserError::NoName => "the user name must not be empty",
+        UserError::NameTooLong => "a user name must be at most 256 bytes long",
+        UserError::NameUnusable => "a user name must not contain a colon or a control character",
         UserError::HashUnusable => "the password cannot be stored",
     };
     Problem::invalid("invalid_user", detail)

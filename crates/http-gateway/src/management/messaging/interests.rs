@@ -1,4 +1,4 @@
-//! Who wants which messages: the filters that somebody is subscribed to, and the members of shared subscriptions.
+//! Endpoints that list subscribed topic filters and the members of shared subscriptions.
 
 use crate::management::Call;
 use crate::{
@@ -18,18 +18,18 @@ use std::{
 };
 use utoipa::ToSchema;
 
-/// Filters on a page where none is said, and at most.
+/// The default and the maximum page size.
 const PAGE: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["prefix", "after", "limit"];
-const UNKNOWN: &str = "the parameters are prefix, after and limit";
-const LIMIT: &str = "limit is 1 to 1000";
+const UNKNOWN: &str = "unknown query parameter; valid parameters are prefix, after and limit";
+const LIMIT: &str = "limit must be an integer from 1 to 1000";
 
 #[derive(Serialize, ToSchema)]
 struct Topics {
     topics: Vec<Topic>,
-    /// What `after` of the next page is; null on the last one.
+    /// The value of `after` for the next page; null on the last page.
     next: Option<String>,
-    /// Nodes and inbox groups that did not answer: what only they have is missing.
+    /// Nodes and inbox groups that did not respond. Their subscriptions are missing from the result.
     unanswered: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ struct Topics {
 struct Topic {
     filter: String,
     nodes: Vec<String>,
-    /// On all nodes.
+    /// The number of subscriptions across all nodes.
     subscriptions: u64,
 }
 
@@ -45,9 +45,9 @@ struct Topic {
 #[schema(as = SharedGroups)]
 struct Groups {
     shared_groups: Vec<Group>,
-    /// What `after` of the next page is; null on the last one.
+    /// The value of `after` for the next page; null on the last page.
     next: Option<String>,
-    /// Nodes and inbox groups that did not answer: what only they have is missing.
+    /// Nodes and inbox groups that did not respond. Their subscriptions are missing from the result.
     unanswered: Vec<String>,
 }
 
@@ -57,9 +57,9 @@ struct Group {
     group: String,
     filter: String,
     members: Vec<Member>,
-    /// There are more members than those named.
+    /// True if the group has more members than `members` lists.
     more_members: bool,
-    /// Messages that the members named were given and have not acknowledged.
+    /// The number of unacknowledged messages of the listed members.
     lag: u64,
 }
 
@@ -72,7 +72,7 @@ struct Member {
     lag: u64,
 }
 
-/// Names of nodes.
+/// Resolves node ids to node names.
 struct Names {
     me: String,
     others: BTreeMap<NodeId, String>,
@@ -120,12 +120,12 @@ async fn page(call: &Call<'_>, root: &str, with_members: bool) -> Result<Interes
     Ok(InRuntime { runtime: &call.parts.runtime, future }.await?)
 }
 
-/// Filters that somebody is subscribed to.
+/// Lists the topic filters that have at least one subscriber.
 #[utoipa::path(
     get,
     path = "/api/v1/topics",
-    params(("prefix" = Option<String>, Query, description = "they begin with this"), ("after" = Option<String>, Query, description = "`next` of the page before"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "done", body = Topics)),
+    params(("prefix" = Option<String>, Query, description = "only entries that start with this prefix"), ("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = Topics)),
 )]
 pub(in crate::management) async fn topics(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let InterestPage { interests, next, silent, silent_groups } = page(call, "", false).await?;
@@ -140,12 +140,12 @@ pub(in crate::management) async fn topics(call: &Call<'_>) -> Result<Response<By
     Ok(json(StatusCode::OK, &Topics { topics, next, unanswered }))
 }
 
-/// Shared subscriptions with their members.
+/// Lists the shared subscriptions and their members.
 #[utoipa::path(
     get,
     path = "/api/v1/shared-groups",
-    params(("prefix" = Option<String>, Query, description = "they begin with this"), ("after" = Option<String>, Query, description = "`next` of the page before"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "done", body = Groups)),
+    params(("prefix" = Option<String>, Query, description = "only entries that start with this prefix"), ("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = Groups)),
 )]
 pub(in crate::management) async fn shared_groups(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let InterestPage { interests, next, silent, silent_groups } = page(call, SHARE_PREFIX, true).await?;

@@ -1,4 +1,4 @@
-//! A message as JSON: its payload as text where it is UTF-8, in base64 otherwise.
+//! The JSON form of a message. The payload is text if it is valid UTF-8, and base64 otherwise.
 
 use super::subscriptions::{level, quality};
 use crate::{data_plane::publish_parameters::has_null, error_response::Problem};
@@ -7,17 +7,17 @@ use rollcall_types::{Message, MessageProperties, check_topic_name};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Longest text of a property (MQTT 5.0, 1.5.4).
+/// Maximum length of a property value (MQTT 5.0, 1.5.4).
 const TEXT_BYTES_MAX: usize = 65_535;
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Message)]
 pub(in crate::management) struct Shown {
     pub(in crate::management) topic: String,
-    /// Where it is UTF-8.
+    /// The payload as text. Present if the payload is valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     payload: Option<String>,
-    /// Where it is not.
+    /// The payload in base64. Present if the payload is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     payload_base64: Option<String>,
     qos: u8,
@@ -25,14 +25,14 @@ pub(in crate::management) struct Shown {
     properties: Properties,
 }
 
-/// Properties of MQTT 5, each left out where it is not there.
+/// MQTT 5 message properties. Unset properties are omitted.
 #[derive(Serialize, Deserialize, Default, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(in crate::management) struct Properties {
-    /// The payload is UTF-8.
+    /// 1 if the payload is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::management) payload_format_indicator: Option<u8>,
-    /// Seconds.
+    /// The message's lifetime in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::management) message_expiry_interval: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,7 +41,7 @@ pub(in crate::management) struct Properties {
     pub(in crate::management) response_topic: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::management) correlation_data_base64: Option<String>,
-    /// In order; names may come again.
+    /// An ordered list, in which names may repeat.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(in crate::management) user_properties: Vec<UserProperty>,
 }
@@ -53,23 +53,23 @@ pub(in crate::management) struct UserProperty {
     pub(in crate::management) value: String,
 }
 
-/// A message that somebody hands in.
+/// A message to publish.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = GivenMessage)]
 pub(in crate::management) struct Given {
     topic: String,
-    /// Text; this or the other, or neither for none.
+    /// The payload as text. Set either this or `payload_base64`, or neither for an empty payload.
     #[serde(default)]
     payload: Option<String>,
-    /// Any bytes.
+    /// A binary payload, in base64.
     #[serde(default)]
     payload_base64: Option<String>,
     #[serde(default)]
     qos: u8,
     #[serde(default)]
     retain: bool,
-    /// As which client it is published; no connection of that client is concerned.
+    /// The client id to publish as. A connected client with this id is not affected.
     #[serde(default)]
     pub(in crate::management) client_id: Option<String>,
     #[serde(default)]
@@ -80,12 +80,12 @@ impl Given {
     pub(in crate::management) fn into_message(self) -> Result<Message, Problem> {
         let invalid = |sentence| Problem::invalid("invalid_message", sentence);
         let payload = match (self.payload, self.payload_base64) {
-            (Some(_), Some(_)) => return Err(invalid("there is payload or payload_base64, not both")),
+            (Some(_), Some(_)) => return Err(invalid("set either payload or payload_base64, not both")),
             (Some(text), None) => text.into_bytes(),
-            (None, Some(text)) => STANDARD.decode(text).map_err(|_| invalid("payload_base64 is not base64"))?,
+            (None, Some(text)) => STANDARD.decode(text).map_err(|_| invalid("payload_base64 is not valid base64"))?,
             (None, None) => Vec::new(),
         };
-        let qos = quality(self.qos).ok_or(invalid("qos is 0, 1 or 2"))?;
+        let qos = quality(self.qos).ok_or(invalid("qos must be 0, 1 or 2"))?;
         let properties = self.properties.into_properties()?;
         Ok(Message { topic: self.topic, payload, qos, retain: self.retain, properties })
     }
@@ -109,16 +109,16 @@ impl Properties {
         let utf8_payload = match self.payload_format_indicator {
             None | Some(0) => false,
             Some(1) => true,
-            Some(_) => return Err(invalid("payload_format_indicator is 0 or 1")),
+            Some(_) => return Err(invalid("payload_format_indicator must be 0 or 1")),
         };
         if self.content_type.as_deref().is_some_and(has_null) {
             return Err(invalid("content_type contains U+0000"));
         }
         if self.response_topic.as_deref().is_some_and(|topic| check_topic_name(topic).is_err()) {
-            return Err(invalid("response_topic is a topic without wildcards and U+0000"));
+            return Err(invalid("response_topic must be a valid topic name, without wildcards or U+0000"));
         }
         let data = self.correlation_data_base64.map(|text| STANDARD.decode(text)).transpose();
-        let correlation_data = data.map_err(|_| invalid("correlation_data_base64 is not base64"))?;
+        let correlation_data = data.map_err(|_| invalid("correlation_data_base64 is not valid base64"))?;
         if self.user_properties.iter().any(|one| has_null(&one.name) || has_null(&one.value)) {
             return Err(invalid("a user property contains U+0000"));
         }
@@ -126,7 +126,7 @@ impl Properties {
         let user = self.user_properties.iter().flat_map(|one| [&one.name, &one.value]);
         let longest = texts.into_iter().flatten().chain(user).map(String::len).max().unwrap_or_default();
         if longest > TEXT_BYTES_MAX || correlation_data.as_ref().is_some_and(|data| data.len() > TEXT_BYTES_MAX) {
-            return Err(invalid("a property has at most 65535 bytes"));
+            return Err(invalid("a property must be at most 65535 bytes long"));
         }
         Ok(MessageProperties {
             utf8_payload,

@@ -1,5 +1,5 @@
-//! A message of an operator's, by the door that those of clients take. Policies do not apply to it; the broker's own topics
-//! stay its own.
+//! Publishes an operator's message through the same code path as client messages. Policies do not apply, but the
+//! broker's reserved topics are still rejected.
 
 use crate::management::{Call, messaging::message::Given};
 use crate::{
@@ -16,15 +16,14 @@ use serde::Serialize;
 use std::{pin::pin, sync::Arc};
 use utoipa::ToSchema;
 
-const BODY: &str = "a message is {\"topic\":\"…\",\"payload\":\"…\" or \"payload_base64\":\"…\",\"qos\":0|1|2,\"retain\":false,\"client_id\":\"…\",\"properties\":{…}}; topic is needed";
-/// The publisher where none is named.
+const BODY: &str = "the body must be {\"topic\":\"…\",\"payload\":\"…\" or \"payload_base64\":\"…\",\"qos\":0|1|2,\"retain\":false,\"client_id\":\"…\",\"properties\":{…}}; topic is required";
 const CLIENT_ID: &str = "management";
-/// What a body may have beside its payload: topic, properties, names of fields.
+/// Extra body size allowed for the topic, the properties and the field names.
 const BESIDE_PAYLOAD: usize = 256 * 1024;
 
 #[derive(Serialize, ToSchema)]
 struct Published {
-    /// Somebody wanted it, or may have: of other nodes that is not known.
+    /// True if the message matched a subscriber, or may have matched one on another node.
     matched: bool,
 }
 
@@ -33,12 +32,12 @@ struct Published {
     post,
     path = "/api/v1/messages",
     request_body = Given,
-    responses((status = 200, description = "done", body = Published)),
+    responses((status = 200, description = "success", body = Published)),
 )]
 pub(in crate::management) async fn publish(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let changes = &call.worker.changes;
     let most = changes.publish.payload_bytes_max;
-    // Base64 takes a third more, and JSON writes a control character in six.
+    // Allow for the worst-case encoding: base64 adds a third, and JSON escapes a control character as six bytes.
     let body_bytes_max = most.saturating_mul(6).saturating_add(BESIDE_PAYLOAD);
     let declared = body::declared_length(request.head().headers());
     let weight = declared.map_or(most, |length| usize::try_from(length).unwrap_or(usize::MAX).min(most));

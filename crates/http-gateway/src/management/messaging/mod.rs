@@ -1,4 +1,4 @@
-//! Calls about subscriptions and messages.
+//! Management endpoints for sessions, subscriptions and messages.
 
 pub(crate) mod interests;
 pub(crate) mod message;

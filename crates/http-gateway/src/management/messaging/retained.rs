@@ -1,4 +1,4 @@
-//! Retained messages: pages of those that a filter matches, and one by its topic.
+//! Endpoints to list, read and delete retained messages.
 
 use crate::management::{Call, condition, messaging::message::Shown};
 use crate::{
@@ -17,28 +17,29 @@ use serde::Serialize;
 use std::{pin::pin, sync::Arc};
 use utoipa::ToSchema;
 
-/// Messages on a page where none is said, and at most.
+/// The default and the maximum page size.
 const PAGE: (u64, u64) = (100, 1_000);
-/// Pages of the store that are read for one page here: a prefix may leave out most of what a filter matches.
+/// Maximum number of store pages read for one response page. A prefix may exclude most messages that the filter
+/// matches.
 const READS_MAX: usize = 16;
 const PARAMETERS: &[&str] = &["filter", "prefix", "limit", "cursor"];
-const UNKNOWN: &str = "the parameters are filter, prefix, limit and cursor";
-const LIMIT: &str = "limit is 1 to 1000";
-const FILTER: &str = "filter is a topic filter that is not shared";
+const UNKNOWN: &str = "unknown query parameter; valid parameters are filter, prefix, limit and cursor";
+const LIMIT: &str = "limit must be an integer from 1 to 1000";
+const FILTER: &str = "filter must be a valid topic filter, and not a shared subscription";
 
 #[derive(Serialize, ToSchema)]
 struct RetainedMessages {
     retained: Vec<Shown>,
-    /// What `cursor` of the next page is; null on the last one. A page may be short, or empty, before the end.
+    /// The value of `cursor` for the next page; null on the last page. Earlier pages may be short or empty.
     cursor: Option<String>,
 }
 
-/// Retained messages that a filter matches.
+/// Lists the retained messages that match a topic filter.
 #[utoipa::path(
     get,
     path = "/api/v1/retained",
-    params(("filter" = Option<String>, Query, description = "a topic filter; # where none is given"), ("prefix" = Option<String>, Query, description = "the topic begins with this"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000), ("cursor" = Option<String>, Query, description = "of the page before")),
-    responses((status = 200, description = "done", body = RetainedMessages)),
+    params(("filter" = Option<String>, Query, description = "a topic filter; the default is #"), ("prefix" = Option<String>, Query, description = "only topics that start with this prefix"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000), ("cursor" = Option<String>, Query, description = "the `cursor` value from the previous page")),
+    responses((status = 200, description = "success", body = RetainedMessages)),
 )]
 pub(in crate::management) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true).map_err(|error| match error {
@@ -78,8 +79,7 @@ pub(in crate::management) async fn list(call: &Call<'_>) -> Result<Response<Byte
     Ok(json(StatusCode::OK, &RetainedMessages { retained: retained.into_iter().map(Shown::of).collect(), cursor }))
 }
 
-/// A text that means nothing to whoever holds it. It gives nobody a right, and one that was made up leads to a place where
-/// nothing is.
+/// Encodes a position as an opaque cursor. A cursor grants no access, so a forged one is harmless.
 fn written(place: &RetainedPlace) -> String {
     URL_SAFE_NO_PAD.encode(serde_json::to_vec(place).unwrap_or_default())
 }
@@ -95,17 +95,17 @@ async fn matching(call: &Call<'_>, filter: &str, from: RetainedPlace) -> Result<
 
 async fn find(call: &Call<'_>, topic: &str) -> Result<Message, Problem> {
     check_topic_name(topic)
-        .map_err(|_| Problem::bad_topic("the topic is empty, too long, or has a wildcard or U+0000"))?;
+        .map_err(|_| Problem::bad_topic("the topic is empty, too long, or contains a wildcard or U+0000"))?;
     let page = matching(call, topic, RetainedPlace::default()).await?;
     page.messages.into_iter().next().ok_or(Problem::NO_RETAINED)
 }
 
-/// One retained message.
+/// Returns the retained message of one topic.
 #[utoipa::path(
     get,
     path = "/api/v1/retained/{topic}",
-    params(("topic" = String, Path, description = "the topic, one URL-encoded segment", min_length = 1)),
-    responses((status = 200, description = "done", body = Shown)),
+    params(("topic" = String, Path, description = "the topic, URL-encoded as one path segment", min_length = 1)),
+    responses((status = 200, description = "success", body = Shown)),
 )]
 pub(in crate::management) async fn get(call: &Call<'_>, topic: &str) -> Result<Response<Bytes>, Problem> {
     Ok(json(StatusCode::OK, &Shown::of(find(call, topic).await?)))
@@ -115,8 +115,8 @@ pub(in crate::management) async fn get(call: &Call<'_>, topic: &str) -> Result<R
 #[utoipa::path(
     delete,
     path = "/api/v1/retained/{topic}",
-    params(("topic" = String, Path, description = "the topic, one URL-encoded segment", min_length = 1)),
-    responses((status = 204, description = "done")),
+    params(("topic" = String, Path, description = "the topic, URL-encoded as one path segment", min_length = 1)),
+    responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn delete(call: &Call<'_>, topic: &str) -> Result<Response<Bytes>, Problem> {
     find(call, topic).await?;

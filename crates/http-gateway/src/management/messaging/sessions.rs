@@ -1,4 +1,4 @@
-//! Persistent sessions: what is queued for them and how long they are kept.
+//! Endpoints to list, inspect and delete persistent sessions.
 
 use crate::{
     error_response::Problem,
@@ -16,34 +16,34 @@ use serde::Serialize;
 use std::pin::pin;
 use utoipa::ToSchema;
 
-/// Sessions on a page by default, and at most.
+/// The default and the maximum page size.
 const PAGE: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["after", "limit"];
 
 #[derive(Serialize, ToSchema)]
 struct Sessions {
     sessions: Vec<Session>,
-    /// What `after` of the next page is; null on the last one.
+    /// The value of `after` for the next page; null on the last page.
     next: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 struct Session {
     client_id: String,
-    /// Empty when anonymous.
+    /// Empty for an anonymous client.
     username: String,
-    /// A connection holds the session. For presence, ask for the client's status.
+    /// Whether a connection holds the session. To check presence, use the status query instead.
     connected: bool,
     subscriptions: usize,
     /// QoS 1 and 2 messages that the client has not acknowledged.
     queued_messages: u32,
     queued_bytes: u64,
-    /// Messages that the session has lost because its queue was full.
+    /// The number of messages dropped because the session's queue was full.
     dropped_messages: u64,
-    /// Seconds that it outlives a connection; 4294967295 for ever.
+    /// The session expiry interval in seconds; 4294967295 means that the session never expires.
     #[schema(value_type = u64)]
     expiry_s: u32,
-    /// Null while it is connected, and when it never expires.
+    /// Milliseconds until the session expires; null while the client is connected, or if the session never expires.
     expires_in_ms: Option<u64>,
 }
 
@@ -63,21 +63,21 @@ impl From<PersistentSession> for Session {
     }
 }
 
-/// Persistent sessions in the order of their client ids.
+/// Lists the persistent sessions, sorted by client id.
 #[utoipa::path(
     get,
     path = "/api/v1/sessions",
-    params(("after" = Option<String>, Query, description = "`next` of the page before"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "done", body = Sessions)),
+    params(("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = Sessions)),
 )]
 pub(in crate::management) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true).map_err(|error| match error {
-        BadParameter::Unknown => BadParameter::Value("the parameters are after and limit"),
+        BadParameter::Unknown => BadParameter::Value("unknown query parameter; valid parameters are after and limit"),
         other => other,
     })?;
-    let limit = parameters.number("limit", 1..=PAGE.1, "limit is 1 to 1000")?.unwrap_or(PAGE.0);
+    let limit = parameters.number("limit", 1..=PAGE.1, "limit must be an integer from 1 to 1000")?.unwrap_or(PAGE.0);
     let after = parameters.get("after").filter(|after| !after.is_empty()).map(ClientId::new).transpose();
-    let after = after.map_err(|_| BadParameter::Value("after is a client id"))?;
+    let after = after.map_err(|_| BadParameter::Value("after must be a valid client id"))?;
     let _permit = call.worker.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
     let future = pin!(call.parts.clients.persistent_sessions(after, usize::try_from(limit).unwrap_or(1)));
     let page = InRuntime { runtime: &call.parts.runtime, future }.await?;
@@ -85,12 +85,12 @@ pub(in crate::management) async fn list(call: &Call<'_>) -> Result<Response<Byte
     Ok(json(StatusCode::OK, &Sessions { sessions, next: page.next.map(|id| id.as_str().to_owned()) }))
 }
 
-/// The persistent session of a client.
+/// Returns the persistent session of a client.
 #[utoipa::path(
     get,
     path = "/api/v1/sessions/{client_id}",
-    params(("client_id" = String, Path, description = "the client id, one URL-encoded segment", min_length = 1)),
-    responses((status = 200, description = "done", body = Session)),
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1)),
+    responses((status = 200, description = "success", body = Session)),
 )]
 pub(in crate::management) async fn get(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = named(call, text)?;
@@ -99,12 +99,12 @@ pub(in crate::management) async fn get(call: &Call<'_>, text: &str) -> Result<Re
     Ok(json(StatusCode::OK, &Session::from(session)))
 }
 
-/// Ends the session of a client, with its subscriptions, its queue and its connection.
+/// Deletes a client's session with its subscriptions and queued messages, and closes its connection.
 #[utoipa::path(
     delete,
     path = "/api/v1/sessions/{client_id}",
-    params(("client_id" = String, Path, description = "the client id, one URL-encoded segment", min_length = 1)),
-    responses((status = 204, description = "done")),
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1)),
+    responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn delete(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = named(call, text)?;

@@ -1,4 +1,4 @@
-//! What a client is subscribed to, and changes of that on its live session.
+//! Endpoints to list, add and remove the subscriptions of a client's session.
 
 use crate::management::{Call, body, clients::named, condition};
 use crate::{error_response::Problem, in_runtime::InRuntime, response::json};
@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use std::{num::NonZeroU32, pin::pin, sync::Arc};
 use utoipa::ToSchema;
 
-const BODY: &str = "a subscription is {\"filter\":\"…\",\"qos\":0|1|2,\"no_local\":false,\"retain_as_published\":false,\"subscription_id\":…}; filter is needed, unless it stands in the path";
+const BODY: &str = "the body must be {\"filter\":\"…\",\"qos\":0|1|2,\"no_local\":false,\"retain_as_published\":false,\"subscription_id\":…}; filter is required unless it is in the path";
 /// Largest subscription identifier (MQTT 5.0, 3.8.2.1.2).
 const SUBSCRIPTION_ID_MAX: u32 = 268_435_455;
-const SUBSCRIPTION_ID: &str = "subscription_id is 1 to 268435455";
+const SUBSCRIPTION_ID: &str = "subscription_id must be from 1 to 268435455";
 
 #[derive(Serialize, ToSchema)]
 struct Subscriptions {
@@ -23,7 +23,7 @@ struct Subscriptions {
 
 #[derive(Serialize, ToSchema)]
 struct Subscription {
-    /// The whole filter, `$share/…` included.
+    /// The full topic filter, including any `$share/…` prefix.
     filter: String,
     qos: u8,
     no_local: bool,
@@ -58,7 +58,6 @@ impl Subscription {
     }
 }
 
-/// A QoS as a number.
 pub(in crate::management) fn level(qos: QoS) -> u8 {
     match qos {
         QoS::AtMostOnce => 0,
@@ -67,7 +66,6 @@ pub(in crate::management) fn level(qos: QoS) -> u8 {
     }
 }
 
-/// The QoS of a number.
 pub(in crate::management) fn quality(level: u8) -> Option<QoS> {
     match level {
         0 => Some(QoS::AtMostOnce),
@@ -77,12 +75,12 @@ pub(in crate::management) fn quality(level: u8) -> Option<QoS> {
     }
 }
 
-/// What the session of a client is subscribed to.
+/// Lists the subscriptions of a client's session.
 #[utoipa::path(
     get,
     path = "/api/v1/clients/{client_id}/subscriptions",
-    params(("client_id" = String, Path, description = "the client id, one URL-encoded segment", min_length = 1)),
-    responses((status = 200, description = "done", body = Subscriptions)),
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1)),
+    responses((status = 200, description = "success", body = Subscriptions)),
 )]
 pub(in crate::management) async fn list(call: &Call<'_>, client: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = named(call, client)?;
@@ -91,13 +89,13 @@ pub(in crate::management) async fn list(call: &Call<'_>, client: &str) -> Result
     Ok(json(StatusCode::OK, &Subscriptions { subscriptions: held.into_iter().map(Subscription::of).collect() }))
 }
 
-/// Subscribes the live session of a client.
+/// Adds a subscription to a client's live session, with the topic filter in the body.
 #[utoipa::path(
     post,
     path = "/api/v1/clients/{client_id}/subscriptions",
-    params(("client_id" = String, Path, description = "the client id, one URL-encoded segment", min_length = 1)),
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1)),
     request_body = GivenSubscription,
-    responses((status = 201, description = "it is new", body = Subscription), (status = 200, description = "it was there", body = Subscription)),
+    responses((status = 201, description = "created", body = Subscription), (status = 200, description = "the subscription already existed", body = Subscription)),
 )]
 pub(in crate::management) async fn add(
     call: &Call<'_>,
@@ -110,13 +108,13 @@ pub(in crate::management) async fn add(
     subscribe(call, client_id, filter, given).await
 }
 
-/// Subscribes the live session of a client.
+/// Adds a subscription to a client's live session, with the topic filter in the path.
 #[utoipa::path(
     put,
     path = "/api/v1/clients/{client_id}/subscriptions/{filter}",
-    params(("client_id" = String, Path, description = "the client id, one URL-encoded segment", min_length = 1), ("filter" = String, Path, description = "the whole filter, one URL-encoded segment", min_length = 1)),
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1), ("filter" = String, Path, description = "the full topic filter, URL-encoded as one path segment", min_length = 1)),
     request_body = GivenSubscription,
-    responses((status = 201, description = "it is new", body = Subscription), (status = 200, description = "it was there", body = Subscription)),
+    responses((status = 201, description = "created", body = Subscription), (status = 200, description = "the subscription already existed", body = Subscription)),
 )]
 pub(in crate::management) async fn put(
     call: &Call<'_>,
@@ -127,7 +125,10 @@ pub(in crate::management) async fn put(
     let client_id = named(call, client)?;
     let given: GivenSubscription = body(request, BODY).await?;
     if given.filter.as_ref().is_some_and(|other| *other != filter) {
-        return Err(Problem::invalid("invalid_subscription", "the body names another filter than the path"));
+        return Err(Problem::invalid(
+            "invalid_subscription",
+            "the filter in the body does not match the filter in the path",
+        ));
     }
     subscribe(call, client_id, filter, given).await
 }
@@ -147,13 +148,13 @@ async fn subscribe(
     };
     let wanted = HeldSubscription {
         filter,
-        qos: quality(given.qos).ok_or(invalid("qos is 0, 1 or 2"))?,
+        qos: quality(given.qos).ok_or(invalid("qos must be 0, 1 or 2"))?,
         no_local: given.no_local,
         retain_as_published: given.retain_as_published,
         subscription_id,
     };
     if wanted.no_local && rollcall_types::split_shared(&wanted.filter).is_some() {
-        return Err(invalid("a shared subscription cannot have no_local"));
+        return Err(invalid("no_local is not allowed on a shared subscription"));
     }
     call.note(Deed::Subscribe, client_id.as_str(), &wanted.filter).await?;
     let future = pin!(Arc::clone(&call.parts.clients).subscribe_client(&client_id, wanted.clone()));
@@ -161,12 +162,12 @@ async fn subscribe(
     Ok(json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &Subscription::of(wanted)))
 }
 
-/// Takes a subscription from the session of a client.
+/// Removes a subscription from a client's session.
 #[utoipa::path(
     delete,
     path = "/api/v1/clients/{client_id}/subscriptions/{filter}",
-    params(("client_id" = String, Path, description = "the client id, one URL-encoded segment", min_length = 1), ("filter" = String, Path, description = "the whole filter, one URL-encoded segment", min_length = 1)),
-    responses((status = 204, description = "done")),
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1), ("filter" = String, Path, description = "the full topic filter, URL-encoded as one path segment", min_length = 1)),
+    responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn delete(
     call: &Call<'_>,
@@ -183,8 +184,8 @@ pub(in crate::management) async fn delete(
 
 fn check(filter: &str) -> Result<(), Problem> {
     check_topic_filter(filter).map_err(|_| {
-        let sentence = "the filter has 1 to 65535 bytes without U+0000, + as a whole level, # as the whole last one, and \
-                        behind $share/ a name without wildcards";
+        let sentence = "invalid topic filter: it must be 1 to 65535 bytes long without U+0000, + must be a whole level, # \
+         must be the whole last level, and $share/ must be followed by a group name without wildcards";
         Problem::invalid("invalid_subscription", sentence)
     })
 }

@@ -1,4 +1,4 @@
-//! The will that a client owes.
+//! The endpoint that returns a client's will message.
 
 use crate::management::{Call, clients::named, messaging::message::Shown};
 use crate::{error_response::Problem, in_runtime::InRuntime, response::json};
@@ -12,18 +12,18 @@ use utoipa::ToSchema;
 struct Will {
     #[serde(flatten)]
     message: Shown,
-    /// Seconds after the end of the connection.
+    /// The will delay interval: seconds between the disconnect and the publication of the will.
     delay_s: u32,
-    /// When it is published, in milliseconds of cluster time; null while the connection lasts.
+    /// When the will is due to be published, as Unix time in milliseconds; null while the client is connected.
     due_at: Option<u64>,
 }
 
-/// The will that a client owes.
+/// Returns the will message of a connected client, or its pending delayed will after a disconnect.
 #[utoipa::path(
     get,
     path = "/api/v1/clients/{client_id}/will",
-    params(("client_id" = String, Path, description = "the client id, one URL-encoded segment", min_length = 1)),
-    responses((status = 200, description = "done", body = Will)),
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1)),
+    responses((status = 200, description = "success", body = Will)),
 )]
 pub(in crate::management) async fn get(call: &Call<'_>, client: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = named(call, client)?;

@@ -1,7 +1,9 @@
-//! The header of the PROXY protocol, versions 1 and 2 (HAProxy, "The PROXY protocol", 2.1 and 2.2): a balancer in front
-//! says whose connection it forwards. Read exactly, before anything else; what is not well formed ends the connection.
+//! Parses the PROXY protocol header, versions 1 and 2 (HAProxy, "The PROXY protocol", 2.1 and 2.2), in which a load
+//! balancer reports the client's address. The header is read before any other data. A malformed header closes the
+//! connection.
 //!
-//! Who may reach a listener that expects the header may claim any address: only the balancer should.
+//! The header is not authenticated and can claim any address, so only the load balancer should be able to reach such a
+//! listener.
 
 use std::{
     io,
@@ -9,23 +11,21 @@ use std::{
 };
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
-/// The shortest header, `PROXY UNKNOWN` and its line end; no longer than the fixed part of version 2.
+/// The length of the shortest header, `PROXY UNKNOWN` with CRLF. It does not exceed the fixed part of version 2.
 const SHORTEST: usize = 15;
-/// The longest header of version 1, line end included.
+/// The maximum length of a version 1 header, including CRLF.
 const V1_BYTES_MAX: usize = 107;
-/// The fixed part of version 2.
+/// The length of the fixed part of a version 2 header.
 const V2_FIXED: usize = 16;
-/// The longest rest of version 2 that is taken: addresses, and what balancers add to them.
+/// The maximum accepted length of the variable part of a version 2 header (addresses and TLVs).
 const V2_REST_MAX: usize = 2048;
 const V2_SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 const V1_SIGNATURE: &[u8] = b"PROXY ";
 
-/// Why there is no header.
+/// Why the header could not be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fault {
-    /// The connection ended.
     Gone,
-    /// The bytes are no header.
     Malformed,
 }
 
@@ -35,8 +35,8 @@ impl From<io::Error> for Fault {
     }
 }
 
-/// Takes the header off the socket and not a byte more. The address of the client; `None` when the balancer speaks for
-/// itself (a health check) or does not know it.
+/// Reads exactly the header from the socket. Returns the client's address, or `None` if the load balancer opened the
+/// connection itself (a health check) or does not know the address.
 pub(crate) async fn read(tcp: &mut TcpStream) -> Result<Option<SocketAddr>, Fault> {
     let mut head = [0; SHORTEST];
     tcp.read_exact(&mut head).await?;
@@ -62,7 +62,7 @@ pub(crate) async fn read(tcp: &mut TcpStream) -> Result<Option<SocketAddr>, Faul
         if room == 0 {
             return Err(Fault::Malformed);
         }
-        // Looked at before it is taken: what follows the line belongs to the client.
+        // Peek before reading, because the bytes after the line belong to the client's stream.
         let mut window = [0; V1_BYTES_MAX];
         let seen = tcp.peek(&mut window[..room]).await?;
         let taken = window[..seen].iter().position(|byte| *byte == b'\n').map_or(seen, |end| end + 1);
@@ -80,7 +80,7 @@ fn v1(line: &[u8]) -> Result<Option<SocketAddr>, Fault> {
     let mut words = text.split(' ');
     let (_, family) = (words.next(), words.next());
     if family == Some("UNKNOWN") {
-        return Ok(None); // whatever follows is to be ignored
+        return Ok(None); // the rest of the line must be ignored
     }
     let rest: Vec<&str> = words.collect();
     let [source, destination, source_port, destination_port] = rest[..] else { return Err(Fault::Malformed) };
@@ -109,7 +109,7 @@ fn v2(version_and_command: u8, family: u8, rest: &[u8]) -> Result<Option<SocketA
     const TCP4: u8 = 0x11;
     const TCP6: u8 = 0x21;
     match version_and_command {
-        LOCAL => return Ok(None), // the rest is to be skipped
+        LOCAL => return Ok(None), // the variable part must be ignored
         PROXY => {}
         _ => return Err(Fault::Malformed),
     }
@@ -126,12 +126,12 @@ fn v2(version_and_command: u8, family: u8, rest: &[u8]) -> Result<Option<SocketA
             let ([high, low, _, _], additions) = after.split_first_chunk::<4>().ok_or(Fault::Malformed)?;
             (SocketAddr::from((*ip, u16::from_be_bytes([*high, *low]))), additions)
         }
-        _ => return Err(Fault::Malformed), // datagrams and local sockets carry no MQTT
+        _ => return Err(Fault::Malformed), // UDP and Unix sockets are not supported
     };
     additions_fit(additions).then_some(Some(source)).ok_or(Fault::Malformed)
 }
 
-/// The additions (2.2.7) are type, length and value, up to the end.
+/// Returns true if the bytes are a sequence of complete type-length-value entries (section 2.2.7).
 fn additions_fit(mut additions: &[u8]) -> bool {
     while let Some(([_, high, low], after)) = additions.split_first_chunk::<3>() {
         match after.get(usize::from(u16::from_be_bytes([*high, *low]))..) {

@@ -1,38 +1,33 @@
-//! `[auth]`: who is let in, and what the first accounts and policies of a new cluster are.
+//! The `[auth]` section, including the initial users and policies of a new cluster.
 
 use crate::config::{Authenticator, HttpAuthConfig, JwksConfig, JwtConfig, Secret, X509Config};
 use rollcall_contracts::Role;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// `[auth]`: who may do what.
+/// `[auth]`: authentication and authorization.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AuthConfig {
-    /// Whether clients without credentials are let in.
+    /// Whether clients without credentials are accepted.
     pub anonymous: bool,
-    /// What checks credentials, asked in this order.
+    /// The authenticators, in the order in which they are tried.
     pub authenticators: Vec<Authenticator>,
-    /// What the authenticator `jwt` goes by.
     pub jwt: JwtConfig,
-    /// What the authenticator `jwks` goes by.
     pub jwks: JwksConfig,
-    /// What the authenticator `http` goes by.
     pub http: HttpAuthConfig,
-    /// What the authenticator `x509` goes by.
     pub x509: X509Config,
-    /// What holds when no policy matches.
+    /// The effect if no policy matches.
     pub policy_default_effect: PolicyEffect,
-    /// Whether taking over a client id that another account holds is refused.
+    /// Whether to reject a client id that another user holds.
     pub bind_account: bool,
-    /// What a client id must be.
     pub bind_client_id: BindClientId,
-    /// Accounts made once, when the cluster is first formed.
+    /// Users that are created once, when the cluster is bootstrapped.
     pub bootstrap_users: Vec<BootstrapUser>,
-    /// Policies made once, when the cluster is first formed; the first match wins.
+    /// Policies that are created once, when the cluster is bootstrapped. The first match wins.
     pub bootstrap_policies: Vec<BootstrapPolicy>,
-    /// The password of the account `admin`, from `ROLLCALL_ADMIN_PASSWORD` or the file that
-    /// `ROLLCALL_ADMIN_PASSWORD_FILE` names; not a key of the file.
+    /// The password of the user `admin`, from `ROLLCALL_ADMIN_PASSWORD` or `ROLLCALL_ADMIN_PASSWORD_FILE`. It cannot be
+    /// set in the configuration file.
     #[serde(skip)]
     pub admin_password: Option<Secret>,
 }
@@ -56,11 +51,11 @@ impl Default for AuthConfig {
     }
 }
 
-/// What a client id must be, so that nobody connects under another's.
+/// The value that a client id must equal, which stops a client from using the id of another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BindClientId {
-    /// Anything.
+    /// Any client id is accepted.
     #[default]
     Free,
     /// The user name.
@@ -69,19 +64,19 @@ pub enum BindClientId {
     CommonName,
 }
 
-/// `[[auth.bootstrap_users]]`: one account.
+/// `[[auth.bootstrap_users]]`: one initial user.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BootstrapUser {
-    /// Its name; no colon, since Basic authentication ends the name there.
+    /// It must not contain a colon, which ends the user name in HTTP Basic authentication.
     pub username: String,
-    /// Its password. Always present once the configuration is loaded.
+    /// Always `Some` after the configuration is loaded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
-    /// A file that holds the password instead; its content is in `password` once the configuration is loaded.
+    /// A file that contains the password. Loading copies its content into `password`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
-    /// What it may do on the management API.
+    /// The user's role in the management API.
     #[serde(with = "role")]
     pub role: Role,
 }
@@ -92,51 +87,45 @@ impl Default for BootstrapUser {
     }
 }
 
-/// What a policy does with what it matches.
+/// Whether a policy allows or denies the requests that it matches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PolicyEffect {
-    /// Lets it pass.
     Allow,
-    /// Refuses it.
     #[default]
     Deny,
 }
 
-/// What a policy is about.
+/// The type of request that a policy matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PolicyAction {
-    /// CONNECT, and the status query.
+    /// CONNECT packets and status queries.
     Connect,
-    /// PUBLISH.
     Pub,
-    /// SUBSCRIBE.
     Sub,
 }
 
-/// `[[auth.bootstrap_policies]]`: one policy. A condition that is absent matches everything.
+/// `[[auth.bootstrap_policies]]`: one initial policy. An absent condition matches everything.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BootstrapPolicy {
-    /// Unique name.
+    /// The policy's unique name.
     pub name: String,
-    /// What it does.
     pub effect: PolicyEffect,
-    /// What it is about.
     pub actions: Vec<PolicyAction>,
     /// Topic patterns for `pub` and `sub`.
     pub resources: Vec<String>,
-    /// Pattern of client ids.
+    /// A pattern that the client id must match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_id: Option<String>,
-    /// Pattern of user names.
+    /// A pattern that the user name must match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
     /// Address or CIDR block of the client.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ip: Option<String>,
-    /// Levels of QoS it is about.
+    /// The QoS levels that the policy matches.
     pub qos: Vec<u8>,
     /// 1: retained messages only, 2: others only, 3: both.
     pub retain: u8,
@@ -158,7 +147,7 @@ impl Default for BootstrapPolicy {
     }
 }
 
-/// The roles by their names.
+/// Maps each role's name in the configuration to the role.
 pub(in crate::config) const ROLES: [(&str, Role); 4] =
     [("admin", Role::Admin), ("operator", Role::Operator), ("viewer", Role::Viewer), ("client", Role::Client)];
 

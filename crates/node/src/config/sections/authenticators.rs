@@ -1,30 +1,30 @@
-//! `[auth.jwt]`, `[auth.jwks]`, `[auth.http]`, `[auth.x509]`: what each authenticator beside the stored users goes by. Each
-//! counts only where `auth.authenticators` names it.
+//! The sections `[auth.jwt]`, `[auth.jwks]`, `[auth.http]` and `[auth.x509]`. Each takes effect only if
+//! `auth.authenticators` lists its authenticator.
 
 use crate::config::{Secret, SecretPair, SecretUrl};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// What checks credentials.
+/// An entry of `auth.authenticators`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Authenticator {
-    /// User names and passwords of the cluster's own accounts.
+    /// Checks the user name and password against the users stored in the cluster.
     Users,
-    /// Tokens signed with a secret or a key that is configured.
+    /// Verifies JSON Web Tokens with one configured secret or public key.
     Jwt,
-    /// Tokens signed with a key of a set.
+    /// Verifies JSON Web Tokens with a JSON Web Key Set.
     Jwks,
-    /// SCRAM-SHA-256 in AUTH packets, for stored users.
+    /// Authenticates stored users with SCRAM-SHA-256 in AUTH packets.
     Scram,
-    /// An HTTP service.
+    /// Calls an external HTTP service.
     Http,
-    /// Certificates of clients.
+    /// Authenticates clients by their TLS certificates.
     X509,
 }
 
 impl Authenticator {
-    /// What it goes by.
+    /// Returns the authenticator's category as the management API reports it.
     #[must_use]
     pub fn kind(self) -> &'static str {
         match self {
@@ -35,7 +35,7 @@ impl Authenticator {
         }
     }
 
-    /// Its name in the configuration.
+    /// Returns the name used in the configuration.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -49,53 +49,47 @@ impl Authenticator {
     }
 }
 
-/// Where a token is in CONNECT.
+/// The CONNECT field that carries the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TokenFrom {
-    /// In the password.
     Password,
-    /// In the user name.
     Username,
 }
 
-/// How tokens are signed.
+/// The type of key that signs the tokens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JwtAlgorithm {
-    /// With a secret.
     #[default]
     Hmac,
-    /// With a private key.
     PublicKey,
 }
 
-/// `[auth.jwt]`: tokens signed with one secret or key.
+/// `[auth.jwt]`: JSON Web Tokens that are verified with one secret or public key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct JwtConfig {
-    /// How they are signed.
     pub algorithm: JwtAlgorithm,
-    /// The secret.
+    /// The HMAC secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
-    /// A file that holds the secret instead; its content is in `secret` once the configuration is loaded.
+    /// A file that contains the secret. Loading copies its content into `secret`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_file: Option<PathBuf>,
-    /// The secret is written in Base64.
+    /// Whether the secret is Base64-encoded.
     pub secret_base64: bool,
     /// PEM file with the public key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public_key_file: Option<PathBuf>,
-    /// Where the token is.
     pub from: TokenFrom,
-    /// What tokens must say, `name=value`.
+    /// Required token claims, each as `name=value`.
     pub claims: Vec<String>,
-    /// The claim that is the account's name.
+    /// The token claim that contains the user name.
     pub username_claim: String,
-    /// The claim with rules.
+    /// The token claim that contains ACL rules.
     pub acl_claim: String,
-    /// How far clocks may differ, in seconds.
+    /// Allowed clock skew, in seconds.
     pub leeway_s: u32,
 }
 
@@ -116,28 +110,27 @@ impl Default for JwtConfig {
     }
 }
 
-/// `[auth.jwks]`: tokens signed with a key of a set.
+/// `[auth.jwks]`: JSON Web Tokens that are verified with a key set.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct JwksConfig {
-    /// Where the set is fetched.
+    /// The URL from which the key set is fetched.
     pub url: SecretUrl,
-    /// The set itself, instead. It may have secrets in it (`oct`).
+    /// The key set itself, as an alternative to `url`. It may contain symmetric (`oct`) keys, so it is a secret.
     pub inline: Secret,
-    /// How often it is fetched, in seconds.
+    /// Refresh interval of the key set, in seconds.
     pub refresh_s: u32,
-    /// PEM file with the authorities of the server.
+    /// PEM file with the CAs trusted for the server's certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
-    /// Where the token is.
     pub from: TokenFrom,
-    /// What tokens must say, `name=value`.
+    /// Required token claims, each as `name=value`.
     pub claims: Vec<String>,
-    /// The claim that is the account's name.
+    /// The token claim that contains the user name.
     pub username_claim: String,
-    /// The claim with rules.
+    /// The token claim that contains ACL rules.
     pub acl_claim: String,
-    /// How far clocks may differ, in seconds.
+    /// Allowed clock skew, in seconds.
     pub leeway_s: u32,
 }
 
@@ -157,62 +150,52 @@ impl Default for JwksConfig {
     }
 }
 
-/// How the service is asked.
+/// The method of requests to the HTTP authentication service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HttpMethod {
-    /// POST.
     Post,
-    /// GET.
     Get,
 }
 
-/// How a body is written.
+/// The encoding of the request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HttpBodyFormat {
-    /// JSON.
     Json,
-    /// As a form.
     Form,
 }
 
-/// What holds while the service cannot say.
+/// The behaviour while the HTTP authentication service is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HttpWhenDown {
-    /// Clients are told to come back.
+    /// Rejects the client with a retryable reason code.
     Refuse,
-    /// The next authenticator is asked.
+    /// Tries the next authenticator.
     Ignore,
 }
 
-/// `[auth.http]`: a service that is asked about each client.
+/// `[auth.http]`: an external HTTP service that authenticates each client.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpAuthConfig {
-    /// How it is asked.
     pub method: HttpMethod,
-    /// Where.
     pub url: SecretUrl,
-    /// PEM file with the authorities of the server.
+    /// PEM file with the CAs trusted for the server's certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
-    /// Headers, `name=value`.
+    /// Request headers, each as `name=value`.
     pub headers: Vec<SecretPair>,
-    /// How the body is written.
     pub body_format: HttpBodyFormat,
-    /// Fields of the body, `name=value`.
+    /// Request body fields, each as `name=value`.
     pub body: Vec<SecretPair>,
-    /// User properties of CONNECT become headers.
+    /// Whether the user properties of CONNECT are sent as headers.
     pub user_properties: bool,
-    /// Longest time to connect, in seconds.
     pub connect_timeout_s: u32,
-    /// Longest time for the answer, in seconds.
     pub read_timeout_s: u32,
-    /// Requests under way at a time.
+    /// Maximum requests in flight.
     pub requests_max: u32,
-    /// What holds while it cannot say.
     pub when_down: HttpWhenDown,
 }
 
@@ -235,40 +218,38 @@ impl Default for HttpAuthConfig {
     }
 }
 
-/// Which part of a certificate is the account's name.
+/// The certificate field that provides the user name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UsernameFrom {
-    /// The common name of its subject.
+    /// The subject's common name.
     #[default]
     CommonName,
-    /// Its whole subject.
+    /// The whole subject.
     DistinguishedName,
-    /// The first of its alternative names.
+    /// The first subject alternative name.
     AlternativeName,
 }
 
-/// Which certificates count.
+/// Selects which client certificates are accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum X509Devices {
-    /// Any that an authority of the listener signed.
+    /// Accepts any certificate signed by a CA of the listener.
     #[default]
     Any,
-    /// Those that are registered and active.
+    /// Accepts only registered, active certificates.
     Registered,
-    /// The same, and others are registered at their first connect and wait to be activated.
+    /// Like `Registered`, but registers an unknown certificate at its first connect, pending activation.
     JustInTime,
-    /// The same, and others are registered at their first connect and active at once.
+    /// Like `Registered`, but registers and activates an unknown certificate at its first connect.
     JustInTimeActive,
 }
 
-/// `[auth.x509]`: certificates of clients.
+/// `[auth.x509]`: authentication by client certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct X509Config {
-    /// Which part is the account's name.
     pub username_from: UsernameFrom,
-    /// Which count.
     pub devices: X509Devices,
 }

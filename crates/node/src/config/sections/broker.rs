@@ -1,26 +1,24 @@
-//! `[broker]`: how messages find their receivers where the standards leave it open.
+//! The `[broker]` section: delivery behaviour that the MQTT specifications leave open.
 
 use serde::{Deserialize, Serialize};
 
-/// `[broker]`: what is delivered to whom.
+/// `[broker]`: message delivery settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BrokerConfig {
-    /// How the member of a shared subscription that gets a message is chosen.
     pub shared_strategy: SharedStrategy,
-    /// Bytes of the messages that wait on this node for clients that are away or slow; 0: a quarter of its memory.
+    /// Maximum bytes of messages queued in this node's memory for offline or slow clients. 0 means a quarter of the
+    /// available memory.
     pub queue_memory_bytes: u64,
 }
 
-/// How a member of a shared subscription is chosen.
+/// The strategy that selects which member of a shared subscription receives a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SharedStrategy {
-    /// One after the other.
     #[default]
     RoundRobin,
-    /// By chance.
     Random,
-    /// By the publishing client's id: the same member as long as the members are the same.
+    /// Hashes the publisher's client id, so a publisher keeps its member while the membership is unchanged.
     HashOfClient,
 }

@@ -1,4 +1,4 @@
-//! `[cluster]`: what all nodes of one cluster agree on, and how they prove to each other that they belong to it.
+//! The `[cluster]` section: settings that all nodes share, and the credentials with which they authenticate each other.
 
 use crate::config::Secret;
 use serde::{Deserialize, Serialize};
@@ -8,32 +8,35 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterConfig {
-    /// The same on all nodes; a node of another cluster is refused.
+    /// It must be the same on all nodes. A node with another cluster name is rejected.
     pub name: String,
-    /// Mesh addresses (`host:port`) asked at the first start; host names are resolved again at every dial.
+    /// Mesh addresses (`host:port`) to contact at the first start. Host names are resolved again for each connection
+    /// attempt.
     pub seeds: Vec<String>,
-    /// How many nodes form the cluster when it is first made.
+    /// The number of nodes that bootstrap the cluster.
     pub expect_nodes: u32,
-    /// How many partitions the client-id space has; fixed when the cluster is first made.
+    /// The number of partitions of the client id space. It is fixed at bootstrap.
     pub partitions: u16,
-    /// How many nodes hold a copy of each partition, once there are that many.
+    /// The number of replicas of each partition, if the cluster has enough nodes.
     pub replicas: u32,
     /// How long a node may serve clients after its last acknowledged heartbeat, in milliseconds.
     pub lease_ms: u64,
-    /// How long a status query may take before it ends in 503, in milliseconds.
+    /// Timeout after which a status query returns 503.
     pub status_deadline_ms: u64,
     /// How long the record of an offline client without a session is kept, in seconds.
     pub offline_record_keep_s: u64,
-    /// How many of its last transitions each partition keeps for who follows them.
+    /// The number of recent transitions that each partition keeps for feed consumers.
     pub feed_entries_max: u32,
-    /// Write nothing that the release before does not read: an upgrade can be taken back.
+    /// Whether to write only formats that the previous release can read, so that an upgrade can be rolled back.
     pub keep_way_back: bool,
-    /// Serve nobody before a backup is restored into the new cluster (`rollcall restore`); of no effect afterwards.
+    /// Whether a new cluster rejects clients until `rollcall restore` has restored a backup. It has no effect
+    /// afterwards.
     pub await_restore: bool,
-    /// Proved by challenge between nodes, never sent. It authenticates and does not encrypt.
+    /// The shared secret that authenticates nodes by challenge and response. It is never sent and does not encrypt
+    /// traffic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
-    /// A file that holds the secret instead; its content is in `secret` once the configuration is loaded.
+    /// A file that contains the secret. Loading copies its content into `secret`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_file: Option<PathBuf>,
     /// Mutual TLS between nodes.
@@ -62,11 +65,11 @@ impl Default for ClusterConfig {
     }
 }
 
-/// `[cluster.tls]`: PEM files for mutual TLS between nodes. All three are needed.
+/// `[cluster.tls]`: PEM files for mutual TLS between nodes. All three are required.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MeshTls {
-    /// Certificates of the authorities that sign the nodes' certificates.
+    /// The CAs that sign the nodes' certificates.
     pub ca_file: PathBuf,
     /// This node's certificate chain.
     pub cert_file: PathBuf,

@@ -1,4 +1,4 @@
-//! `[listeners]`: the addresses this node binds, and the certificates it shows there.
+//! The `[listeners]` section: the addresses that this node binds and its TLS certificates.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::{
@@ -6,10 +6,10 @@ use std::{
     path::PathBuf,
 };
 
-/// How a listener that is not wanted is written.
+/// The configuration value that disables a listener.
 pub(in crate::config) const OFF: &str = "off";
 
-/// `[listeners]`: where this node listens; `None` is off.
+/// `[listeners]`: the listen addresses. `None` disables a listener.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ListenersConfig {
@@ -34,16 +34,17 @@ pub struct ListenersConfig {
     /// Management, metrics and health.
     #[serde(with = "address_or_off")]
     pub admin: Option<SocketAddr>,
-    /// Whether `admin` speaks TLS.
+    /// Whether the `admin` listener uses TLS.
     pub admin_tls: bool,
-    /// Whether only operators and probes reach `admin`, as `ROLLCALL_ADMIN_FIREWALLED` says; not a key of the file.
+    /// Whether only operators and probes can reach `admin`. It is set by `ROLLCALL_ADMIN_FIREWALLED`, not in the
+    /// configuration file.
     #[serde(skip)]
     pub admin_firewalled: bool,
     /// Traffic between nodes.
     pub mesh: SocketAddr,
     /// Whether a PROXY protocol header (version 1 or 2) is expected on the MQTT listeners.
     pub proxy_protocol: bool,
-    /// Addresses or CIDR blocks whose `X-Forwarded-For` is believed.
+    /// Addresses or CIDR blocks of proxies whose `X-Forwarded-For` header is trusted.
     pub trusted_proxies: Vec<String>,
     /// Certificates for `mqtts`, `wss`, `https` and `admin_tls`, chosen by server name, reloaded when their files change.
     pub tls: Vec<ListenerTls>,
@@ -71,7 +72,7 @@ impl Default for ListenersConfig {
 }
 
 impl ListenersConfig {
-    /// The listeners that clients and operators reach, with their keys; the mesh is not one of them.
+    /// Returns the key and address of each enabled listener except the mesh listener.
     #[must_use]
     pub fn open_to_clients(&self) -> Vec<(&'static str, SocketAddr)> {
         [
@@ -97,18 +98,18 @@ pub struct ListenerTls {
     pub cert_file: PathBuf,
     /// PEM file with its private key.
     pub key_file: PathBuf,
-    /// The names clients ask for (SNI); empty for the certificate shown when no other matches.
+    /// The server names (SNI) for this certificate. Empty for the default certificate.
     pub server_names: Vec<String>,
-    /// PEM file with authorities; when set, clients must show a certificate that one of them signed.
+    /// PEM file with client CAs. If set, clients must present a certificate signed by one of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_ca_file: Option<PathBuf>,
-    /// Authorities that are registered in the management API count as well.
+    /// Whether CAs registered through the management API are also trusted.
     pub client_ca_registered: bool,
-    /// Clients may show no certificate, and prove themselves otherwise.
+    /// Whether clients may omit the certificate and authenticate another way.
     pub client_certificate_optional: bool,
 }
 
-/// A socket address, or the word `off`.
+/// Serializes an optional socket address, with `off` for `None`.
 mod address_or_off {
     use super::{Deserialize, Deserializer, OFF, Serialize, Serializer, SocketAddr, de};
 

@@ -1,4 +1,4 @@
-//! The sections of the file, with their defaults.
+//! The sections of the configuration file, with their defaults.
 
 pub(crate) mod auth;
 pub(crate) mod authenticators;

@@ -1,4 +1,4 @@
-//! `[telemetry]`: what the node tells about itself. Setting it up is the program's business.
+//! The `[telemetry]` section. The server binary sets up logging and tracing from it.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,15 +6,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TelemetryConfig {
-    /// How a log line looks.
     pub log_format: LogFormat,
     /// A level, or directives such as `info,rollcall_raft=debug`.
     pub log_level: String,
-    /// Where traces go (OTLP over gRPC); empty is nowhere.
+    /// The trace collector (OTLP over gRPC). Empty disables trace export.
     pub otlp_endpoint: String,
-    /// One CONNECT or status query in so many is traced; 0 = only those whose askers want it.
+    /// Traces one in this many CONNECTs and status queries. 0 traces only those whose caller requests it.
     pub trace_one_in: u32,
-    /// Seconds between two messages of a topic under `$SYS/broker/`; 0 = only at subscribe time.
+    /// Publish interval of the `$SYS/broker/` topics, in seconds. 0 publishes them only on subscribe.
     pub sys_interval_s: u32,
 }
 
@@ -30,13 +29,12 @@ impl Default for TelemetryConfig {
     }
 }
 
-/// How a log line looks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }

@@ -218,7 +218,7 @@ fn secrets_show_nowhere() {
     assert!(matches!(syntax, ConfigError::Syntax { line: 2, .. }), "{syntax:?}");
     assert!(!syntax.to_string().contains("hush-hush"), "{syntax}");
     let kind = refused("[[auth.bootstrap_users]]\nusername = \"hush-hush:\"\npassword = 5", &[]);
-    assert!(kind[0].contains("password must be a text"), "{kind:?}");
+    assert!(kind[0].contains("password must be a quoted string"), "{kind:?}");
 }
 
 #[test]

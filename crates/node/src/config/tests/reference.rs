@@ -225,7 +225,7 @@ fn every_key_can_be_set_by_its_variable_and_is_then_shown_with_it() {
             }
             Err(error) => {
                 let text = error.to_string();
-                assert!(!text.contains("no key") && !text.contains("unknown field"), "{variable}: {text}");
+                assert!(!text.contains("unknown key") && !text.contains("unknown field"), "{variable}: {text}");
                 assert!(!text.contains("invalid type"), "{variable}: {text}");
             }
         }

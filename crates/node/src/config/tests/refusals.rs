@@ -13,27 +13,27 @@ const USER: &str = "\n[[auth.bootstrap_users]]\nusername = \"a\"\npassword = \"b
 
 #[test]
 fn unknown_keys_are_refused_with_the_nearest_known_name() {
-    only("[cluster]\nlease_mss = 1", &[], "there is no key cluster.lease_mss; did you mean cluster.lease_ms?");
-    only("[node]\nlease_ms = 1", &[], "there is no key node.lease_ms; did you mean cluster.lease_ms?");
-    only("[clutser]\nname = \"a\"", &[], "there is no key clutser; did you mean");
-    only("naem = \"n1\"", &[], "there is no key naem");
+    only("[cluster]\nlease_mss = 1", &[], "unknown key cluster.lease_mss; did you mean cluster.lease_ms?");
+    only("[node]\nlease_ms = 1", &[], "unknown key node.lease_ms; did you mean cluster.lease_ms?");
+    only("[clutser]\nname = \"a\"", &[], "unknown key clutser; did you mean");
+    only("naem = \"n1\"", &[], "unknown key naem");
     only("[cluster.tls]\nca_fiel = \"a\"", &[], "did you mean cluster.tls.ca_file?");
     only(
         "[[listeners.tls]]\ncertfile = \"a\"",
         &[],
-        "there is no key listeners.tls[0].certfile; did you mean listeners.tls[].cert_file?",
+        "unknown key listeners.tls[0].certfile; did you mean listeners.tls[].cert_file?",
     );
     only("[[auth.bootstrap_users]]\nuser = \"a\"", &[], "did you mean auth.bootstrap_users[].username?");
     only("\"node.name\" = \"n1\"", &[], "unknown field");
     only(
         "",
         &[("ROLLCALL_CLUSTER__LEASE", "1")],
-        "the variable ROLLCALL_CLUSTER__LEASE names no key; did you mean ROLLCALL_CLUSTER__LEASE_MS?",
+        "unknown key in environment variable ROLLCALL_CLUSTER__LEASE; did you mean ROLLCALL_CLUSTER__LEASE_MS?",
     );
     only(
         "",
         &[("ROLLCALL_CLUSTER_LEASE_MS", "1")],
-        "ROLLCALL_CLUSTER_LEASE_MS is not read; did you mean ROLLCALL_CLUSTER__LEASE_MS?",
+        "unknown environment variable ROLLCALL_CLUSTER_LEASE_MS; did you mean ROLLCALL_CLUSTER__LEASE_MS?",
     );
     only(
         "",
@@ -53,7 +53,7 @@ fn values_of_the_wrong_kind_are_refused_with_the_kind_that_is_wanted() {
     only("[cluster]\nlease_ms = \"5s\"", &[], "cluster.lease_ms must be a whole number");
     only("[cluster]\nlease_ms = -1", &[], "cluster.lease_ms must be a whole number from 0");
     only("[cluster]\npartitions = 70000", &[], "cluster.partitions must be a whole number from 0 to 65535, not 70000");
-    only("[cluster]\nseeds = \"a:1\"", &[], "cluster.seeds must be a list of texts in quotes");
+    only("[cluster]\nseeds = \"a:1\"", &[], "cluster.seeds must be a list of quoted strings");
     only("[cluster]\ntls = 5", &[], "cluster.tls must be a table");
     only("cluster = 5", &[], "cluster must be a table");
     only("[listeners]\nmqtt = \"localhost\"", &[], "listeners.mqtt must be an IP address with a port");
@@ -78,15 +78,15 @@ fn values_of_the_wrong_kind_are_refused_with_the_kind_that_is_wanted() {
     only("", &[("ROLLCALL_CLUSTER__LEASE_MS", "5s")], "ROLLCALL_CLUSTER__LEASE_MS must be a whole number, not \"5s\"");
     only("", &[("ROLLCALL_AUTH__ANONYMOUS", "yes")], "ROLLCALL_AUTH__ANONYMOUS must be true or false, not \"yes\"");
     only("", &[("ROLLCALL_LISTENERS__MQTT", "1883")], "ROLLCALL_LISTENERS__MQTT must be an IP address with a port");
-    only("", &[("ROLLCALL_AUTH__BOOTSTRAP_USERS", "a,b")], "is not a list as TOML writes it");
-    only("", &[("ROLLCALL_AUTH__BOOTSTRAP_USERS__1__USERNAME", "a")], "leaves a gap: the next entry of that list is 0");
+    only("", &[("ROLLCALL_AUTH__BOOTSTRAP_USERS", "a,b")], "must be a TOML array");
+    only("", &[("ROLLCALL_AUTH__BOOTSTRAP_USERS__1__USERNAME", "a")], "skips a list index: the next index is 0");
     only("", &[("ROLLCALL_AUTH__BOOTSTRAP_POLICIES__0__QOS", "0,x")], "must be whole numbers separated by commas");
 }
 
 #[test]
 fn names_and_hosts_keep_to_their_characters() {
     for name in ["\"\"", "\"a b\"", "\"-a\"", "\"ä\"", "\"a/b\"", &format!("{:?}", "a".repeat(65))] {
-        only(&format!("[node]\nname = {name}"), &[], "node.name must be 1 to 64 of A-Z a-z 0-9 . _ -");
+        only(&format!("[node]\nname = {name}"), &[], "node.name must be 1 to 64 characters from A-Z a-z 0-9 . _ -");
         only(&format!("[cluster]\nname = {name}"), &[], "cluster.name must be 1 to 64");
     }
     for host in ["", "a:1883", "a b", "a..b", "[::1]"] {
@@ -103,11 +103,15 @@ fn what_everybody_can_reach_must_know_who_may_come_in() {
     for key in ["mqtt", "ws", "http", "admin"] {
         let text = format!("[listeners]\n{key} = \"0.0.0.0:9999\"");
         only(&text, &[], "no user is configured; set ROLLCALL_ADMIN_PASSWORD");
-        only(&format!("{text}\n[auth]\nanonymous = true{USER}"), &[], "auth.anonymous lets everybody in");
+        only(
+            &format!("{text}\n[auth]\nanonymous = true{USER}"),
+            &[],
+            "auth.anonymous accepts clients without credentials",
+        );
         only(
             &format!("{text}\n[node]\nprofile = \"conformance\"{USER}"),
             &[],
-            "node.profile = \"conformance\" lets everybody in",
+            "node.profile = \"conformance\" disables authentication",
         );
         load(&format!("{text}{USER}"), &[]).unwrap();
         load(&text, &[("ROLLCALL_ADMIN_PASSWORD", "x")]).unwrap();
@@ -121,14 +125,18 @@ fn what_everybody_can_reach_must_know_who_may_come_in() {
 #[test]
 fn authenticators_have_what_they_go_by_within_bounds() {
     let of = |named: &str, more: &str| format!("[auth]\nauthenticators = [{named}]\n{more}");
-    only(&of("\"users\", \"jwt\", \"users\"", ""), &[], "auth.authenticators names \"users\" twice");
+    only(&of("\"users\", \"jwt\", \"users\"", ""), &[], "auth.authenticators lists \"users\" twice");
     only(&of("\"jwks\"", "[auth.jwks]\nrefresh_s = 59"), &[], "auth.jwks.refresh_s must be from 60 to 1000, not 59");
     for key in ["connect_timeout_s", "read_timeout_s"] {
         let text = of("\"http\"", &format!("[auth.http]\n{key} = 0"));
         only(&text, &[], &format!("auth.http.{key} must be from 1 to 30, not 0"));
     }
     only(&of("\"http\"", "[auth.http]\nrequests_max = 0"), &[], "auth.http.requests_max must be from 1 to 1000");
-    only(&of("\"x509\"", ""), &[], "no listener asks for certificates; set client_ca_file or client_ca_registered");
+    only(
+        &of("\"x509\"", ""),
+        &[],
+        "no listener requests client certificates; set client_ca_file or client_ca_registered",
+    );
     let tls = "[[listeners.tls]]\ncert_file = \"a\"\nkey_file = \"b\"\nclient_ca_registered = true";
     load(&of("\"x509\"", tls), &[]).unwrap();
     // What is not named may be as it is.
@@ -152,7 +160,7 @@ fn a_mesh_without_proof_is_for_loopback_only() {
     only(
         &format!("{seeds}{host}"),
         &[],
-        "cluster.seeds names n1.example:7400, which is not loopback: set cluster.secret",
+        "cluster.seeds lists n1.example:7400, which is not loopback: set cluster.secret",
     );
     load(&format!("{seeds}secret = \"x\"\n{host}"), &[]).unwrap();
     let tls = "tls = { ca_file = \"a\", cert_file = \"b\", key_file = \"c\" }\n";
@@ -163,7 +171,7 @@ fn a_mesh_without_proof_is_for_loopback_only() {
     only(
         &format!("{seeds}secret = \"x\""),
         &[],
-        "node.advertise_host is 127.0.0.1, under which the other nodes would reach themselves",
+        "node.advertise_host is 127.0.0.1, a loopback address that other nodes cannot reach",
     );
 }
 
@@ -171,12 +179,12 @@ fn a_mesh_without_proof_is_for_loopback_only() {
 fn seeds_are_addresses_and_there_are_as_many_as_nodes() {
     for seed in ["n1", "n1:", ":7400", "n1:0", "n1:70000", "::1:7400", "[n1]:7400"] {
         let sentences = refused(&format!("[cluster]\nsecret = \"x\"\nseeds = [{seed:?}]"), &[]);
-        assert!(sentences[0].contains("cluster.seeds must hold addresses"), "{seed}: {sentences:?}");
+        assert!(sentences[0].contains("cluster.seeds must contain host:port addresses"), "{seed}: {sentences:?}");
     }
     only(
         "[cluster]\nseeds = [\"127.0.0.1:1\", \"127.0.0.1:1\"]\nexpect_nodes = 2\nreplicas = 1",
         &[],
-        "names 127.0.0.1:1 twice",
+        "lists 127.0.0.1:1 twice",
     );
     only("[cluster]\nexpect_nodes = 3", &[], "cluster.expect_nodes is 3 but cluster.seeds is empty");
     only("[cluster]\nexpect_nodes = 0", &[], "cluster.expect_nodes must be at least 1");
@@ -206,11 +214,11 @@ fn numbers_keep_to_their_ranges_and_relations() {
         ("[limits]\nconnect_timeout_ms = 0", "limits.connect_timeout_ms must be at least 100"),
         ("[limits]\nkeep_alive_max_s = 65536", "limits: keep_alive_max_s must be at most 65535"),
         ("[limits]\ntopic_alias_max = 65536", "limits: topic_alias_max must be at most 65535"),
-        ("[limits]\nclient_queue_messages = 0\nclient_queue_bytes = 0", "a queue needs an end"),
-        ("[limits]\npreset = \"tdmq\"", "derives its numbers from connections: set it"),
+        ("[limits]\nclient_queue_messages = 0\nclient_queue_bytes = 0", "the queue would be unbounded"),
+        ("[limits]\npreset = \"tdmq\"", "derives its limits from connections, so connections must be set"),
         (
             "[cluster]\nexpect_nodes = 2\nseeds = [\"127.0.0.1:1\", \"127.0.0.1:2\"]\n[limits]\nmessages_per_second = 1",
-            "limits: messages_per_second is 1, which leaves nothing to some of 2 nodes",
+            "limits: messages_per_second is 1, which is too low to divide among 2 nodes",
         ),
         ("[telemetry]\notlp_endpoint = \"localhost:4317\"", "must start with http:// or https://"),
         (
@@ -225,8 +233,8 @@ fn numbers_keep_to_their_ranges_and_relations() {
 
 #[test]
 fn listeners_do_not_want_the_same_port_and_have_their_certificates() {
-    only("[listeners]\nhttp = \"127.0.0.1:1883\"", &[], "listeners.mqtt and listeners.http both want 127.0.0.1:1883");
-    only(&format!("[listeners]\nhttp = \"0.0.0.0:7400\"{USER}"), &[], "listeners.http and listeners.mesh both want");
+    only("[listeners]\nhttp = \"127.0.0.1:1883\"", &[], "listeners.mqtt and listeners.http both use 127.0.0.1:1883");
+    only(&format!("[listeners]\nhttp = \"0.0.0.0:7400\"{USER}"), &[], "listeners.http and listeners.mesh both use");
     load("[listeners]\nhttp = \"127.0.0.1:0\"\nmqtt = \"127.0.0.1:0\"", &[]).unwrap();
     load("[listeners]\nhttp = \"127.0.0.2:1883\"", &[]).unwrap();
     for key in ["mqtts", "wss", "https"] {
@@ -238,7 +246,7 @@ fn listeners_do_not_want_the_same_port_and_have_their_certificates() {
                [[listeners.tls]]\ncert_file = \"c\"\nkey_file = \"d\"\nclient_ca_file = \"e\"";
     load(&format!("[listeners]\nmqtts = \"127.0.0.1:9999\"\n{two}"), &[]).unwrap();
     only(&format!("[listeners]\nhttps = \"127.0.0.1:9999\"\n{two}"), &[], "set the same client_ca_file");
-    only("[[listeners.tls]]\ncert_file = \"a\"", &[], "listeners.tls[0] needs both of its files; set key_file");
+    only("[[listeners.tls]]\ncert_file = \"a\"", &[], "listeners.tls[0] is incomplete; set key_file");
 }
 
 #[test]
@@ -249,17 +257,17 @@ fn bootstrap_users_and_policies_are_complete() {
     for name in ["\"\"", "\"a:b\"", "\"a\\u0007\"", &format!("{:?}", "a".repeat(257))] {
         only(&user(&format!("username = {name}\npassword = \"x\"")), &[], "without colons and control characters");
     }
-    only(&format!("{USER}{USER}"), &[], "auth.bootstrap_users[1].username a is there twice");
+    only(&format!("{USER}{USER}"), &[], "auth.bootstrap_users[1].username a is a duplicate");
 
     let policy = |rest: &str| format!("[[auth.bootstrap_policies]]\nname = \"p\"\n{rest}\n");
     only(&policy(""), &[], "auth.bootstrap_policies[0].actions is empty");
-    only(&policy("actions = [\"connect\"]\nqos = []"), &[], "qos must hold some of 0, 1, 2");
+    only(&policy("actions = [\"connect\"]\nqos = []"), &[], "qos must contain one or more of 0, 1, 2");
     only(&policy("actions = [\"connect\"]\nqos = [3]"), &[], "qos must be a whole number from 0 to 2, not 3");
     only(&policy("actions = [\"connect\"]\nretain = 0"), &[], "retain must be from 1 to 3, not 0");
-    only(&policy("actions = [\"connect\"]\nip = \"10.0.0.0/33\""), &[], "ip must be an address or a block");
-    only(&policy("actions = [\"connect\"]\nip = \"home\""), &[], "ip must be an address or a block");
+    only(&policy("actions = [\"connect\"]\nip = \"10.0.0.0/33\""), &[], "ip must be an IP address or a CIDR block");
+    only(&policy("actions = [\"connect\"]\nip = \"home\""), &[], "ip must be an IP address or a CIDR block");
     let complete = policy("actions = [\"connect\"]\nip = \"10.0.0.0/8\"");
-    only(&format!("{complete}{complete}"), &[], "auth.bootstrap_policies[1].name p is there twice");
+    only(&format!("{complete}{complete}"), &[], "auth.bootstrap_policies[1].name p is a duplicate");
     load(&format!("{complete}[[auth.bootstrap_policies]]\nname = \"q\"\nactions = [\"sub\"]\nresources = [\"*\"]\nip = \"::1\""), &[]).unwrap();
 }
 
@@ -267,9 +275,9 @@ fn bootstrap_users_and_policies_are_complete() {
 fn what_is_probably_not_meant_is_warned_of() {
     let three = "[cluster]\nseeds = [\"127.0.0.1:1\", \"127.0.0.1:2\", \"127.0.0.1:3\"]\n";
     for (text, expected) in [
-        (three.to_owned(), "cluster.expect_nodes is 1 while cluster.seeds names 3 nodes"),
-        (format!("{three}expect_nodes = 3\nreplicas = 5"), "each partition has 3 copies until more join"),
-        (format!("{three}expect_nodes = 3\nreplicas = 2"), "an even number survives no more failures than 1"),
+        (three.to_owned(), "cluster.expect_nodes is 1 but cluster.seeds lists 3 nodes"),
+        (format!("{three}expect_nodes = 3\nreplicas = 5"), "each partition has 3 replicas until more nodes join"),
+        (format!("{three}expect_nodes = 3\nreplicas = 2"), "an even number tolerates no more failures than 1"),
         (
             "[[auth.bootstrap_policies]]\nname = \"p\"\nactions = [\"sub\"]\nresources = [\"a/%u\"]".to_owned(),
             "write ${Username} and ${ClientId}",

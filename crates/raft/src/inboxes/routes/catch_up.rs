@@ -1,4 +1,5 @@
-//! No SUBACK waits for a node that is not registered. So each serving term begins by following every group up to a read point.
+//! Loads the routes of every inbox group up to a read point at the start of each serving term. This is necessary
+//! because a SUBACK does not wait for unregistered nodes.
 
 use super::{progress::Progress, source::read_point};
 use crate::{groups::Groups, reads::read_point::ReadPoints};
@@ -13,11 +14,11 @@ use tokio::sync::watch;
 #[derive(Default)]
 pub(super) struct CatchUp {
     term: watch::Sender<Term>,
-    /// The stage is [`Stage::Done`]. Every message of QoS 1 or 2 asks.
+    /// True while the stage is [`Stage::Done`]. It is an atomic because every QoS 1 or 2 message checks it.
     is_done: AtomicBool,
 }
 
-/// The last serving term of this process.
+/// The latest serving term of this process.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Term {
     incarnation: Incarnation,
@@ -53,13 +54,13 @@ impl CatchUp {
         self.is_done.load(Ordering::Acquire)
     }
 
-    /// False when the node has stopped.
+    /// Waits until this node has caught up. Returns false if the node has stopped.
     pub(super) fn done(&self) -> impl Future<Output = bool> + Send + use<> {
         let mut term = self.term.subscribe();
         async move { term.wait_for(|term| term.stage == Stage::Done).await.is_ok() }
     }
 
-    /// Catches up in each term. Never ends.
+    /// Catches up at the start of each serving term. Never returns.
     pub(super) async fn run(&self, groups: &Groups, points: &ReadPoints, followed: &BTreeMap<InboxGroup, Progress>) {
         let mut terms = self.term.subscribe();
         loop {
@@ -82,7 +83,8 @@ impl CatchUp {
     }
 }
 
-/// Follows all groups up to read points that are taken now, and after the registration of this incarnation.
+/// Waits until this incarnation is registered, requests a read point from each inbox group, and waits until the routes
+/// are loaded up to it.
 pub(super) async fn catch_up(
     groups: &Groups,
     points: &ReadPoints,
@@ -94,7 +96,7 @@ pub(super) async fn catch_up(
     while cluster.read().state.last_incarnation(groups.me()) < incarnation {
         let _ = position.changed().await;
     }
-    // Groups that are founded after the registration have no subscription that was answered without this node.
+    // Groups bootstrapped after the registration need no catch-up: all their SUBACKs have waited for this node.
     if cluster.read().state.inbox_groups().is_some() {
         let each = followed.iter().map(|(group, followed)| async move {
             followed.reach(read_point(groups, points, GroupId::inboxes(*group)).await).await

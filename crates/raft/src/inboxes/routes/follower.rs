@@ -1,4 +1,4 @@
-//! Follows one group's routes into the table that publishers ask.
+//! Copies one inbox group's routes into the routing table that this node uses for publishes.
 
 use super::{
     progress::Progress,
@@ -9,7 +9,7 @@ use crate::groups::Groups;
 use rollcall_contracts::InboxRouteSink;
 use rollcall_types::InboxGroup;
 
-/// Never ends.
+/// Applies the group's route changes to `sink`. Never returns.
 pub(super) async fn follow(groups: &Groups, group: InboxGroup, progress: &Progress, sink: &dyn InboxRouteSink) {
     let mut followed = Followed::default();
     loop {
@@ -18,15 +18,17 @@ pub(super) async fn follow(groups: &Groups, group: InboxGroup, progress: &Progre
         if followed.cursor.loading.is_none() {
             progress.advance(followed.cursor.index);
         }
-        // A replica here has the next page at once.
+        // A local replica returns the next page immediately, so yield to other tasks.
         tokio::task::yield_now().await;
     }
 }
 
-/// Waits for a change. Meanwhile the cursor passes entries that somebody waits for and that changed no route.
+/// Waits for the next route update. Meanwhile, advances the cursor over log entries that changed no route, if a caller
+/// is waiting for them.
 async fn next(groups: &Groups, group: InboxGroup, progress: &Progress, cursor: &mut Cursor) -> Update {
     let is_loaded = cursor.loading.is_none();
-    // This poll stays open beside the short questions: one that is given up would go on waiting at the leader.
+    // This long poll stays open during the short requests below, because a cancelled poll would keep waiting on the
+    // leader.
     let change = source::read(groups, group, Request { cursor: cursor.clone(), until: None });
     let passing = async {
         loop {

@@ -1,4 +1,5 @@
-//! Finds out that all registered nodes have followed a group's routes up to an entry, in one round for all who wait.
+//! Confirms that all registered nodes have applied an inbox group's route changes up to a log index. One round of
+//! requests serves all waiting callers.
 
 use super::{progress::Progress, source::read_point};
 use crate::{
@@ -14,7 +15,7 @@ use rollcall_types::{GroupId, InboxGroup, Incarnation, LogIndex, Owner};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// One question to a node ends after this, and is asked again.
+/// The timeout of one confirmation request to a node. The request is then retried.
 const KNOWN_TRY: Duration = Duration::from_secs(1);
 
 pub(super) struct Known<'a> {
@@ -25,13 +26,14 @@ pub(super) struct Known<'a> {
 }
 
 impl Known<'_> {
-    /// Never ends.
+    /// Runs a confirmation round whenever a caller waits for a higher index. Never returns.
     pub(super) async fn run(&self, known: &Progress) {
         loop {
             let index = known.wanted().await;
             let registered = self.others();
             let newcomers = async {
-                // The replica here may lack a registration. A node that registers behind this point catches up by itself.
+                // The local replica may not have applied a recent registration yet. A node that registers after this
+                // read point catches up by itself.
                 let point = read_point(self.groups, self.points, GroupId::CLUSTER).await;
                 let _ = self.groups.cluster().replica().watch().wait_for(|applied| applied.index >= point.0).await;
                 let mut newcomers = self.others();
@@ -53,7 +55,7 @@ impl Known<'_> {
         join_all(owners.iter().map(|owner| self.wait_for(*owner, index))).await;
     }
 
-    /// Until it has followed, or is retired.
+    /// Waits until the node has applied the route changes up to `index`, or its incarnation is retired.
     async fn wait_for(&self, owner: Owner, index: LogIndex) {
         let cluster = self.groups.cluster().replica();
         let retired = async {
@@ -81,16 +83,17 @@ impl Known<'_> {
     }
 }
 
-/// Answers once this node has followed far enough. `begun` is the last incarnation of this process.
+/// Responds once this node has applied the route changes up to the requested index. `begun` is the latest incarnation
+/// of this process.
 pub(super) async fn answer_peer(followed: &Progress, begun: Incarnation, request: &[u8]) -> Result<Bytes, String> {
     let (incarnation, index): (Incarnation, LogIndex) =
         payload::decode_up_to(INBOX_FORMAT_VERSION, request).map_err(|e| e.to_string())?;
     if begun < incarnation {
-        // Another process of this node may still hold that lease.
-        return Err(format!("incarnation {incarnation} has not begun here"));
+        // Another process with this node id may still hold that incarnation's lease.
+        return Err(format!("incarnation {incarnation} has not started in this process"));
     }
     match timeout(KNOWN_TRY, followed.reach(index)).await {
         Ok(true) => Ok(Bytes::new()),
-        Ok(false) | Err(_) => Err(format!("routes are not followed up to entry {index} yet")),
+        Ok(false) | Err(_) => Err(format!("route changes are not applied up to log index {index} yet")),
     }
 }

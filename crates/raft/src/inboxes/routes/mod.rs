@@ -1,7 +1,9 @@
-//! Every node follows the routes of every inbox group, so that it knows which groups want a message.
+//! Replicates the routes of every inbox group to every node, so that a node knows which groups have subscribers for a
+//! message.
 //!
-//! Two rules keep a node from acknowledging a message without a group that wants it. A SUBACK waits until all registered nodes
-//! have followed its entry (`known.rs`). A node that registers later catches up with a read point first (`catch_up.rs`).
+//! Two rules prevent a node from acknowledging a message that missed such a group. A SUBACK waits until all registered
+//! nodes have applied the subscription's route change (`known.rs`). A node that registers later first catches up to a
+//! read point (`catch_up.rs`).
 
 mod catch_up;
 mod follower;
@@ -24,19 +26,20 @@ use rollcall_types::{GroupId, InboxGroup, Incarnation, LogIndex};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
 
-/// Longest wait of a message for this node to catch up.
+/// The maximum time that a message waits for this node to catch up on routes.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
-/// Longest wait for all nodes: enough to count a silent one out under the longest lease, across an election.
+/// The maximum wait for all nodes to apply a route change. It is long enough to retire an unresponsive node with the
+/// longest lease, even during an election.
 const KNOWN_WITHIN: Duration = Duration::from_secs(60);
 
-/// How far this node and the others have followed the routes of the inbox groups.
+/// Tracks how far this node and the other nodes have applied the route changes of each inbox group.
 pub struct InboxRoutes {
     groups: Arc<Groups>,
     points: Arc<ReadPoints>,
     catch_up: CatchUp,
-    /// By this node.
+    /// The log index per group up to which this node has applied route changes.
     followed: Arc<BTreeMap<InboxGroup, Progress>>,
-    /// By all nodes.
+    /// The log index per group up to which all registered nodes have applied route changes.
     known: BTreeMap<InboxGroup, Progress>,
 }
 
@@ -47,17 +50,18 @@ impl InboxRoutes {
         InboxRoutes { groups, points, catch_up: CatchUp::default(), followed: Arc::new(of_each()), known: of_each() }
     }
 
-    /// A serving term begins: its registration is committed, and it has no lease yet.
+    /// Starts catching up for a new serving term. Call it after the registration is committed and before the lease
+    /// starts.
     pub fn begin(&self, incarnation: Incarnation) {
         self.catch_up.begin(incarnation);
     }
 
-    /// The term is over. No SUBACK waits for this node any more.
+    /// Records that the serving term has ended. SUBACKs no longer wait for this node.
     pub fn end(&self) {
         self.catch_up.end();
     }
 
-    /// Follows all groups from their founding on. Never ends.
+    /// Follows the routes of all inbox groups once the groups are bootstrapped. Never returns.
     pub(crate) fn run(self: Arc<Self>, sink: Arc<dyn InboxRouteSink>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (groups, points, sink) = (&*self.groups, &*self.points, &*sink);
@@ -75,7 +79,7 @@ impl InboxRoutes {
 
     pub(crate) async fn answer_peer(&self, kind: Kind, call: &PeerCall) -> Result<Bytes, String> {
         let found = GroupId(call.group).as_inboxes().and_then(|group| self.followed.get_key_value(&group));
-        let (group, followed) = found.ok_or_else(|| format!("group {} has no inboxes", call.group))?;
+        let (group, followed) = found.ok_or_else(|| format!("group {} is not an inbox group", call.group))?;
         if kind == Kind::InboxRoutes {
             return source::answer_peer(&self.groups, *group, &call.payload).await;
         }
@@ -95,7 +99,8 @@ impl InboxRouteProgress for InboxRoutes {
         if !self.groups.inboxes_founded() {
             return None;
         }
-        // A drained node may lead a group, and spread wills and events. No SUBACK waits for it, so it catches up each time.
+        // A drained node may still lead a group and publish wills and events. SUBACKs do not wait for it, so it must
+        // catch up every time.
         let (groups, points, followed) = (self.groups.clone(), self.points.clone(), self.followed.clone());
         let last = self.catch_up.incarnation();
         Some(Box::pin(

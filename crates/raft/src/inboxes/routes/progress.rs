@@ -1,5 +1,5 @@
-//! How far a task has come in a log, and how far somebody waits for it to come. Both only grow, so all who wait share one
-//! round of work and nothing queues.
+//! Tracks the log index that a task has reached and the highest index that callers are waiting for. Both only increase,
+//! so all callers share one round of work and no queue is needed.
 
 use rollcall_types::LogIndex;
 use tokio::sync::watch;
@@ -11,14 +11,14 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Asks the task to come this far, and waits for it. False when the node has stopped.
+    /// Raises the task's target to `index` and waits until the task reaches it. Returns false if the node has stopped.
     pub(super) fn reach(&self, index: LogIndex) -> impl Future<Output = bool> + Send + use<> {
         raise(&self.wanted, index);
         let mut reached = self.reached.subscribe();
         async move { reached.wait_for(|reached| *reached >= index).await.is_ok() }
     }
 
-    /// Waits until more is wanted than is reached.
+    /// Waits until the target is higher than the index reached, and returns the target.
     pub(super) async fn wanted(&self) -> LogIndex {
         let reached = *self.reached.borrow();
         let mut wanted = self.wanted.subscribe();

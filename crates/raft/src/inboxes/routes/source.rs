@@ -1,5 +1,5 @@
-//! Where routes and read points come from: the replica here while it keeps up, else the group's leader. Both are asked for until they come; those
-//! who wait for them have their own bounds.
+//! Fetches route updates and read points. Routes come from the local replica while it is in sync, and from the group's
+//! leader otherwise. Both kinds of request are retried indefinitely; callers apply their own timeouts.
 
 use super::update::{Cursor, Update};
 use crate::{
@@ -18,22 +18,22 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Longest wait of one request for a change.
+/// The maximum time that one request waits for a route change.
 const CHANGE_WAIT: Duration = Duration::from_secs(2);
-/// What a call may take beyond its wait.
+/// The time allowed for a response, in addition to the request's own wait.
 const REPLY_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Request {
     pub(super) cursor: Cursor,
-    /// An empty update will do, once this entry is applied.
+    /// If set, the replica responds as soon as it has applied this index, even if the update is empty.
     pub(super) until: Option<LogIndex>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Reply {
     Update(Update),
-    /// With the leader, if it is known.
+    /// This node cannot serve the request. Contains the leader, if it is known.
     Elsewhere(Option<NodeId>),
 }
 
@@ -42,13 +42,13 @@ impl Request {
         if self.until.is_some() { READ_TRY } else { CHANGE_WAIT }
     }
 
-    /// Whether the update ends the wait.
+    /// Returns true if the update should be returned without further waiting.
     fn is_due(&self, update: &Update) -> bool {
         !update.is_empty() || self.until.is_some_and(|until| update.changes.through >= until)
     }
 }
 
-/// What is behind the cursor.
+/// Returns the next route update after the request's cursor. Retries until a replica responds.
 pub(super) async fn read(groups: &Groups, group: InboxGroup, request: Request) -> Update {
     let (id, mut pause) = (GroupId::inboxes(group), RETRY_PAUSE);
     loop {
@@ -66,7 +66,8 @@ pub(super) async fn read(groups: &Groups, group: InboxGroup, request: Request) -
     }
 }
 
-/// A stalled replica looks like an idle one, until an entry is known to exist. Then the leader is asked as well.
+/// Reads from the local replica, and also from the leader if the replica has not reached an index that is known to
+/// exist. Without such an index, a stalled replica looks the same as an idle one.
 async fn read_here_unless_stalled(groups: &Groups, group: InboxGroup, request: &Request) -> Option<Update> {
     let here = read_here(groups, group, request, request.wait()).await;
     if here.as_ref().is_some_and(|update| request.until.is_none() || request.is_due(update)) {
@@ -104,7 +105,7 @@ async fn read_at(groups: &Groups, to: NodeId, group: GroupId, request: &Request)
     Some(reply)
 }
 
-/// `None` when there is no replica, or it stays behind the cursor.
+/// Reads from the local replica. Returns `None` if there is none, or if it does not reach the cursor in time.
 async fn read_here(groups: &Groups, group: InboxGroup, request: &Request, wait: Duration) -> Option<Update> {
     let replica = groups.inbox_replica(group)?.replica().clone();
     let look = || {
@@ -134,7 +135,7 @@ pub(super) async fn answer_peer(groups: &Groups, group: InboxGroup, request: &[u
     payload::encode_as(INBOX_FORMAT_VERSION, &reply).map(Bytes::from).map_err(|e| e.to_string())
 }
 
-/// A read point that is taken after this call began.
+/// Returns a read point that was obtained after this call started. Retries until the leader provides one.
 pub(super) async fn read_point(groups: &Groups, points: &ReadPoints, group: GroupId) -> LogIndex {
     let mut pause = RETRY_PAUSE;
     loop {

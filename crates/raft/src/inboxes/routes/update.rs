@@ -1,25 +1,26 @@
-//! One step of following a group's routes: what a replica answers to a cursor, and what the follower makes of it.
+//! Route updates: how a replica builds one for a cursor, and how a node applies it.
 //!
-//! When the changes behind the cursor are no longer kept, all routes are loaded in pages. Each page replaces only its own range
-//! of filters, so a route that stays is never missing. Changes come along with the pages, so a long load does not fall behind.
+//! If the replica no longer has the changes after the cursor, the node reloads all routes in pages. Each page replaces
+//! only its own range of filters, so an unchanged route is never missing. New changes are sent along with the pages, so
+//! a long reload does not fall behind.
 
 use rollcall_inbox::{InboxState, Route, RouteChanges};
 use rollcall_types::LogIndex;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, ops::Bound};
 
-/// Routes on a page, and about as many changes beside it.
+/// The maximum number of routes per page, and the approximate maximum number of changes sent with it.
 const ROUTES_PER_UPDATE: usize = 1024;
-/// Most bytes of either. A filter has at most 64 KiB.
+/// The maximum size of a page, and separately of the changes, in one update. A filter is at most 64 KiB.
 const UPDATE_BYTES_MAX: usize = 1 << 20;
-/// What an encoded route takes beside its filter, at most.
+/// The maximum encoded size of a route, excluding its filter.
 const ROUTE_BYTES: usize = 9;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Cursor {
-    /// Changes up to this entry are followed.
+    /// The log index up to which route changes have been applied.
     pub(super) index: LogIndex,
-    /// Routes behind this filter are yet to be loaded.
+    /// During a full reload, the last filter loaded. The routes after it are still to be loaded.
     pub(super) loading: Option<String>,
 }
 
@@ -29,7 +30,7 @@ pub(super) struct Update {
     page: Option<Page>,
 }
 
-/// The next routes behind a filter, in order. An empty page is the last.
+/// The next routes after the filter `after`, sorted by filter. An empty page ends the reload.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Page {
     after: String,
@@ -37,12 +38,12 @@ struct Page {
 }
 
 impl Update {
-    /// From a state that is applied at least up to the cursor.
+    /// Builds the update for `cursor`. The state must be applied at least up to the cursor's index.
     pub(super) fn read(state: &InboxState, applied: LogIndex, cursor: &Cursor) -> Update {
         let none = RouteChanges { through: applied, routes: Vec::new() };
         let (changes, loading) = match changes(state, cursor.index) {
             None => (none, Some(String::new())),
-            // The state knows nothing of Raft's own entries.
+            // The state machine does not see Raft's internal entries, so report the replica's applied index.
             Some(changes) if changes.routes.is_empty() => (none, cursor.loading.clone()),
             Some(changes) => (changes, cursor.loading.clone()),
         };
@@ -59,13 +60,14 @@ impl Update {
     }
 }
 
-/// `None` also when the changes of a single entry do not fit.
+/// Returns the route changes after a log index. Returns `None` if they are no longer stored, or if the changes of a
+/// single entry exceed the size limit.
 fn changes(state: &InboxState, after: LogIndex) -> Option<RouteChanges> {
     let tries = [ROUTES_PER_UPDATE, 1].into_iter();
     tries.map_while(|most| state.route_changes(after, most)).find(|found| fitting(&found.routes) == found.routes.len())
 }
 
-/// How many of the first routes fit in an update.
+/// Returns how many of the leading routes fit within the size limit of an update.
 fn fitting(routes: &[Route]) -> usize {
     let mut bytes = 0;
     let fits = |route: &&Route| {
@@ -75,16 +77,16 @@ fn fitting(routes: &[Route]) -> usize {
     routes.iter().take_while(fits).count()
 }
 
-/// What a follower has of one group.
+/// This node's cursor and known filters for the routes of one inbox group.
 #[derive(Default)]
 pub(super) struct Followed {
     pub(super) cursor: Cursor,
-    /// In order, to find those that a page no longer has.
+    /// The known filters. They are sorted so that a reloaded page reveals which filters were removed.
     filters: BTreeSet<Box<str>>,
 }
 
 impl Followed {
-    /// Moves the cursor, and returns the routes to set, in order.
+    /// Advances the cursor and returns the routes to set in the routing table, in order.
     pub(super) fn apply(&mut self, Update { changes, page }: Update) -> Vec<Route> {
         let mut routes = changes.routes;
         self.cursor.index = self.cursor.index.max(changes.through);

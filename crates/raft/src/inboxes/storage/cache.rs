@@ -1,4 +1,4 @@
-//! The decoded messages of one group in memory, by log entry. What came first leaves first.
+//! A FIFO cache of the decoded messages of one inbox group, keyed by log index.
 
 use crate::inboxes::storage::excerpt::Excerpt;
 use rollcall_types::LogIndex;
@@ -7,11 +7,11 @@ use std::{
     sync::Arc,
 };
 
-/// Excerpts within a bound in bytes. The newest stays whatever its size.
+/// Caches excerpts up to a size limit. The newest excerpt is kept even if it exceeds the limit.
 #[derive(Default)]
 pub(super) struct Cache {
     excerpts: BTreeMap<LogIndex, Arc<Excerpt>>,
-    /// The same in the order in which they came, with their bytes.
+    /// The index and size of each cached excerpt, in insertion order.
     arrivals: VecDeque<(LogIndex, usize)>,
     bytes: usize,
     bytes_max: usize,
@@ -36,7 +36,8 @@ impl Cache {
         }
     }
 
-    /// Removes the oldest up to the first that is needed, so that readers who keep up leave the cache almost empty.
+    /// Evicts the oldest excerpts until one is still needed, so that the cache stays almost empty while readers keep
+    /// up.
     pub(super) fn trim(&mut self, is_needed: impl Fn(LogIndex) -> bool) {
         while self.arrivals.front().is_some_and(|(index, _)| !is_needed(*index)) {
             self.remove_oldest();

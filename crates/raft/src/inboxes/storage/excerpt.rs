@@ -1,4 +1,5 @@
-//! The needed messages of one log entry: as they are cached, and as they are stored in place of the entry.
+//! An excerpt holds the messages of one log entry that are still needed. It is the unit of caching, and can replace the
+//! entry on disk.
 
 use crate::payload::{self, INBOX_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION};
 use bytes::Bytes;
@@ -8,21 +9,21 @@ use rollcall_types::Message;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Memory that a message takes beside its texts: itself, its slot, and what its allocations cost.
+/// The memory that a message uses beyond its strings and payload: the struct, its slot and allocator overhead.
 const MESSAGE_OVERHEAD_BYTES: usize = size_of::<Message>() + 80;
 
-/// Messages with their ordinals, ascending.
+/// Messages with their ordinals in the log entry, sorted by ordinal.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Excerpt(pub(super) Vec<(u32, Arc<Message>)>);
 
 impl Excerpt {
-    /// The messages of a command that have these ordinals.
+    /// Extracts the messages with the given ordinals from a command.
     pub(super) fn of(command: &Command, ordinals: &[u32]) -> Excerpt {
         let messages = command.messages();
         Excerpt(ordinals.iter().filter_map(|&at| Some((at, Arc::clone(messages.get(at as usize)?)))).collect())
     }
 
-    /// The same, of what the log has kept.
+    /// Extracts the messages with the given ordinals from a stored log entry or excerpt.
     pub(super) fn decode(kept: &Kept, ordinals: &[u32]) -> Result<Excerpt, PayloadError> {
         match kept {
             Kept::Excerpt(bytes) => {
@@ -48,7 +49,7 @@ impl Excerpt {
         self.0.get(at).map(|(_, message)| Arc::clone(message))
     }
 
-    /// About the memory that it takes.
+    /// Returns the approximate memory use of the excerpt.
     pub(super) fn memory_bytes(&self) -> usize {
         let bytes = |Message { topic, payload, properties, .. }: &Message| {
             let texts = [&properties.content_type, &properties.response_topic].into_iter().flatten().map(String::len);

@@ -1,4 +1,4 @@
-//! The messages of one replica by their places: the newest from memory, the others from the log.
+//! Looks up the messages of one replica by log position, in the cache first and then in the log.
 
 use crate::{
     groups::stores::Archive,
@@ -11,14 +11,14 @@ use rollcall_types::{LogIndex, Message};
 use std::{io, sync::Arc};
 use tokio::sync::Semaphore;
 
-/// Most entries of one group that are read from disk for readers at once. Each takes a thread.
+/// The maximum number of concurrent disk reads for the readers of one group. Each read occupies a thread.
 const DISK_READS_MAX: usize = 4;
 
-/// The messages that the inboxes of one replica hold.
+/// Provides the messages that are queued in the inboxes of one replica.
 pub struct MessageStore {
     pub(super) replica: Arc<Replica<Inboxes>>,
     pub(super) archive: Arc<dyn Archive>,
-    /// Held while messages are pulled for a snapshot, so that a repeated attempt pulls nothing twice.
+    /// Held while messages are pulled for a snapshot, so that a retry does not pull the same messages twice.
     pub(super) pulling: tokio::sync::Mutex<()>,
     cache: Arc<Mutex<Cache>>,
     disk_reads: Semaphore,
@@ -31,11 +31,8 @@ impl MessageStore {
         MessageStore { replica, archive, pulling: tokio::sync::Mutex::default(), cache, disk_reads }
     }
 
-    /// The messages at places that this replica's state has named. `None` for one that no inbox needs any more, by a
-    /// committed entry that may not be applied here yet.
-    ///
-    /// # Errors
-    /// When the log cannot be read.
+    /// Returns the messages at log positions taken from this replica's state. A message is `None` if no inbox needs it
+    /// any more, according to a committed entry that this replica may not have applied yet.
     pub async fn fetch(&self, places: &[Place]) -> io::Result<Vec<Option<Arc<Message>>>> {
         let mut messages = Vec::with_capacity(places.len());
         for run in places.chunk_by(|a, b| a.index == b.index) {
@@ -51,7 +48,7 @@ impl MessageStore {
             return Ok(excerpt);
         }
         let _turn = self.disk_reads.acquire().await.map_err(io::Error::other)?;
-        // Many readers of one entry: an earlier one has brought it.
+        // Another reader of the same entry may have cached it while this one waited.
         if let Some(excerpt) = cached() {
             return Ok(excerpt);
         }
@@ -62,18 +59,20 @@ impl MessageStore {
         Ok(excerpt)
     }
 
-    /// The messages of an entry that are needed now, from the log.
+    /// Reads the messages of a log entry that are still needed, bypassing the cache.
     pub(super) async fn read(&self, index: LogIndex) -> io::Result<Excerpt> {
         let needed = || self.replica.read().state.state.needed_of(index);
         let ordinals = needed();
-        // Where nothing is needed, the log may hold an entry that was never committed.
+        // If no message is needed, the log may hold an uncommitted entry at this index, so do not read it.
         if ordinals.is_empty() {
             return Ok(Excerpt::default());
         }
         match self.archive.read_kept(index.0).await? {
             Some(kept) => beside(move || Excerpt::decode(&kept, &ordinals)).await?.map_err(io::Error::other),
             None if needed().is_empty() => Ok(Excerpt::default()),
-            None => Err(io::Error::new(io::ErrorKind::NotFound, format!("the messages of entry {index} are missing"))),
+            None => {
+                Err(io::Error::new(io::ErrorKind::NotFound, format!("the messages of log entry {index} are missing")))
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
-//! What a replica of an inbox group keeps: its state, and the messages whose places the state holds.
+//! The storage of an inbox group's replica: its state, and the messages that the state refers to by log position.
 //!
-//! A place that no inbox needs is never needed again. So a message may go as soon as any committed state has no need of it.
+//! Once no inbox needs a message, it is never needed again. A message may therefore be deleted as soon as any committed
+//! state does not refer to it.
 
 mod cache;
 pub(crate) mod excerpt;

@@ -1,7 +1,8 @@
-//! A snapshot holds places, not messages. Its receiver pulls them from the sender, durably, before openraft sees the
-//! snapshot: from then on the replica counts towards a quorum and may be elected.
+//! Pulls the messages that a snapshot refers to. A snapshot holds only log positions, so the receiver fetches the
+//! messages from the sender and stores them durably before it passes the snapshot to openraft. From then on the replica
+//! counts towards a quorum and may be elected.
 //!
-//! What was pulled stays when an attempt ends early, and the next attempt asks only for the rest.
+//! If an attempt is interrupted, the pulled messages are kept and the next attempt requests only the rest.
 
 use crate::{
     groups::{group::GroupHandle, network::SnapshotHead},
@@ -18,19 +19,20 @@ use serde::{Deserialize, Serialize};
 use std::{io, time::Duration};
 use tokio::time::Instant;
 
-/// Most entries in one request.
+/// The maximum number of log entries in one pull request.
 pub(crate) const PULL_ENTRIES_MAX: usize = 1024;
 
-/// Most bytes of a reply with more than one excerpt. Heartbeats share the link.
+/// The maximum size of a reply with more than one excerpt. It is small because heartbeats share the link.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// The sender replies with what it has read by then, so that a slow disk still makes progress.
+/// After this time the sender replies with the excerpts read so far, so that a pull from a slow disk still makes
+/// progress.
 const REPLY_AFTER: Duration = Duration::from_secs(1);
 
-/// One request ends in an error after this.
 const PULL_WITHIN: Duration = Duration::from_secs(10);
 
-/// Asks for excerpts. The reply has those of the first entries, at least one, as they are stored.
+/// Requests the excerpts of log entries. The reply contains the encoded excerpts of the first entries in the list, at
+/// least one.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Pull {
     /// The last entry that the snapshot covers.
@@ -39,7 +41,8 @@ pub(crate) struct Pull {
 }
 
 impl Pull {
-    /// One request. Returns excerpts with their indexes, and asks for those no more.
+    /// Sends one request. Returns the received excerpts with their log indexes, and removes those indexes from
+    /// `entries`.
     pub(crate) async fn next(
         &mut self,
         mesh: &dyn PeerLinks,
@@ -51,7 +54,7 @@ impl Pull {
         self.answered(&reply.map_err(io::Error::other)?)
     }
 
-    /// The same of a replica on this node, for a backup.
+    /// Like [`Self::next`], but reads from the local replica. Backups use this.
     pub(crate) async fn next_here(&mut self, store: &MessageStore) -> io::Result<Vec<(u64, Bytes)>> {
         let request = payload::encode_as(INBOX_FORMAT_VERSION, self).map_err(io::Error::other)?;
         self.answered(&store.answer_pull(&request).await?)
@@ -60,14 +63,18 @@ impl Pull {
     fn answered(&mut self, reply: &[u8]) -> io::Result<Vec<(u64, Bytes)>> {
         let excerpts: Vec<LogPayload> = payload::decode_up_to(INBOX_FORMAT_VERSION, reply).map_err(io::Error::other)?;
         if !(1..=self.entries.len()).contains(&excerpts.len()) {
-            return Err(io::Error::other(format!("{} excerpts for {} entries", excerpts.len(), self.entries.len())));
+            return Err(io::Error::other(format!(
+                "invalid pull reply: received {} excerpts for {} requested log entries",
+                excerpts.len(),
+                self.entries.len()
+            )));
         }
         Ok(self.entries.drain(..excerpts.len()).zip(excerpts).map(|(index, excerpt)| (index.0, excerpt.0)).collect())
     }
 }
 
 impl MessageStore {
-    /// [`GroupHandle::receive_snapshot`] for an inbox group.
+    /// Pulls the messages that the snapshot refers to, then calls [`GroupHandle::receive_snapshot`].
     pub(crate) async fn receive_snapshot(
         &self,
         handle: &GroupHandle,
@@ -77,18 +84,18 @@ impl MessageStore {
     ) -> Result<Bytes, String> {
         self.pull(mesh, handle.id, head, data.clone())
             .await
-            .map_err(|error| format!("pulling messages failed: {error}"))?;
+            .map_err(|error| format!("cannot pull the messages for a snapshot: {error}"))?;
         handle.receive_snapshot(head, data).await
     }
 
-    /// Makes all messages durable here that a snapshot names and its sender still needs.
+    /// Fetches and durably stores all messages that the snapshot refers to and that its sender still needs.
     async fn pull(&self, mesh: &dyn PeerLinks, group: GroupId, head: &[u8], data: Bytes) -> io::Result<()> {
         let head: SnapshotHead = payload::decode(head).map_err(io::Error::other)?;
         let sender = NodeId(head.vote.leader_id.voted_for);
         let snapshot = LogIndex(head.last_log_id.map_or(0, |last| last.index));
         let _alone = self.pulling.lock().await;
         let inboxes = beside(move || Inboxes::decode(&data)).await?.map_err(io::Error::other)?;
-        // Of the entries that are applied here, this replica has all that a later state can need.
+        // For entries that it has already applied, this replica has every message that a later state can need.
         let mut done = self.replica.position().index;
         loop {
             let needed = inboxes.state.needed_entries(LogIndex(done + 1), PULL_ENTRIES_MAX);
@@ -97,18 +104,19 @@ impl MessageStore {
             let lacking = needed.iter().map(|(index, _)| *index).filter(|index| !self.archive.has_excerpt(index.0));
             let mut pull = Pull { snapshot, entries: lacking.collect() };
             while !pull.entries.is_empty() {
-                // Empty ones, too: each hides whatever uncommitted entry this log has at its index.
+                // Empty excerpts are saved too, because each one masks any uncommitted entry that the local log has at
+                // its index.
                 self.archive.save_excerpts(pull.next(mesh, sender, group).await?).await?;
             }
             tokio::task::yield_now().await;
         }
     }
 
-    /// Answers a [`Pull`].
+    /// Serves a [`Pull`] from this replica's log.
     pub(crate) async fn answer_pull(&self, request: &[u8]) -> io::Result<Bytes> {
         let pull: Pull = payload::decode_up_to(INBOX_FORMAT_VERSION, request).map_err(io::Error::other)?;
         if self.replica.position().index < pull.snapshot.0 {
-            return Err(io::Error::other(format!("entry {} is not applied here", pull.snapshot)));
+            return Err(io::Error::other(format!("this replica has not applied log entry {} yet", pull.snapshot)));
         }
         let begun = Instant::now();
         let (mut excerpts, mut bytes) = (Vec::new(), 0);

@@ -1,4 +1,4 @@
-//! Starting a replica of an inbox group over its stores.
+//! Starts a replica of an inbox group from its stores.
 
 use crate::{
     clock::GroupClock,
@@ -14,10 +14,11 @@ use rollcall_contracts::PeerLinks;
 use rollcall_types::{GroupId, InboxGroup, NodeId};
 use std::sync::Arc;
 
-/// Memory of a node for decoded messages. Each inbox group of the cluster has an even share.
+/// The size of a node's message cache. It is divided evenly among all inbox groups of the cluster.
 const CACHE_BYTES: usize = 64 << 20;
 
-/// The running group, its messages, and its upkeep, which somebody must run until the replica is closed.
+/// Starts the replica. Returns the Raft group, its message store, and a maintenance task that the caller must run until
+/// the replica is closed.
 pub(crate) async fn start(
     group: InboxGroup,
     me: NodeId,

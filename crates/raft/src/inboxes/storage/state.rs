@@ -1,4 +1,4 @@
-//! What an inbox group replicates, and the stored form of its entries, outcomes and snapshots.
+//! The replicated state machine of an inbox group, and the encoding of its log entries, outcomes and snapshots.
 
 use crate::{
     config::INBOX_LIMITS_AT_FIRST,
@@ -16,16 +16,16 @@ use std::{
 
 /// The state of one inbox group.
 pub struct Inboxes {
-    /// Sessions, subscriptions, and the places of their messages.
+    /// The sessions, their subscriptions, and the log positions of their messages.
     pub state: InboxState,
-    /// This replica's own; no part of a snapshot.
+    /// The message cache. It is local to this replica and not part of a snapshot.
     pub(super) cache: Arc<Mutex<Cache>>,
-    /// Never noted: an inbox group shows no times to people.
+    /// Never updated, because an inbox group reports no wall-clock times to users.
     real_time: RealTime,
 }
 
 impl Default for Inboxes {
-    /// Before the first log entry.
+    /// Returns the state before the first log entry.
     fn default() -> Inboxes {
         Inboxes::of(InboxState::new(INBOX_LIMITS_AT_FIRST).snapshot())
     }
@@ -33,12 +33,12 @@ impl Default for Inboxes {
 
 impl Inboxes {
     fn of(snapshot: Snapshot) -> Inboxes {
-        // A seed that clients cannot know, so that they cannot choose filters that collide. No outcome depends on it.
+        // The hash seed is random, so that clients cannot choose colliding filters. No outcome depends on it.
         let state = InboxState::from_snapshot(snapshot, RandomState::new().hash_one(0));
         Inboxes { state, cache: Arc::default(), real_time: RealTime::default() }
     }
 
-    /// The bytes of an entry's needed messages; `None` when it has none.
+    /// Returns the size of the messages in a log entry that are still needed, or `None` if there are none.
     pub(super) fn needed_bytes(&self, index: LogIndex) -> Option<u64> {
         self.state.needed_entries(index, 1).pop().and_then(|(next, bytes)| (next == index).then_some(bytes))
     }
@@ -64,7 +64,8 @@ impl Replicated for Inboxes {
 
     fn apply(&mut self, index: LogIndex, command: Command) -> Vec<StepOutcome> {
         let outcomes = self.state.apply(index, &command);
-        // What waits for clients that are away would fill the cache, and be gone from it when they return.
+        // Messages for offline clients are not cached: they would fill the cache and be evicted before the clients
+        // reconnect.
         let needed = if self.state.has_readers_for_last_entry() { self.state.needed_of(index) } else { Vec::new() };
         let mut cache = self.cache.lock();
         cache.trim(|index| self.needed_bytes(index).is_some());

@@ -1,5 +1,5 @@
-//! What bounds the disk of a replica: snapshots, purging the log behind them, and sweeping the purged entries. One without
-//! a needed message is released; one that is largely unneeded is replaced with an excerpt.
+//! Limits the disk use of a replica: takes snapshots, purges the log that they cover, and sweeps the purged entries. A
+//! sweep releases entries that contain no needed message, and replaces entries that are largely unneeded with excerpts.
 
 use crate::{groups::group::GroupHandle, inboxes::storage::messages::MessageStore, replica::Growth};
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -7,22 +7,23 @@ use rollcall_storage::sleep_coarsely;
 use rollcall_types::LogIndex;
 use std::{io, time::Duration};
 
-/// How often a replica looks whether a snapshot or a sweep is due.
+/// How often a replica checks whether a snapshot or a sweep is due.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Bytes of entries after which a snapshot is due, however few they are.
+/// A snapshot is due once the log has grown by this many bytes, regardless of the number of entries.
 const SNAPSHOT_AFTER_BYTES: u64 = 32 << 20;
 
-/// No snapshot before the log has grown by so many times the last one: snapshots stay a small part of what is written.
+/// The log must grow by this multiple of the last snapshot's size before the next snapshot, so that snapshots remain a
+/// small share of disk writes.
 const LOG_PER_SNAPSHOT: u64 = 8;
 
-/// Most entries that one step of a sweep looks at, while the next entry waits to be applied.
+/// The maximum number of entries that one sweep step checks. The replica cannot apply entries during that check.
 const SWEEP_ENTRIES_MAX: usize = 1024;
 
-/// Bytes of excerpts at which they are written.
+/// A sweep writes its buffered excerpts to disk once they reach this size.
 const SWEEP_WRITE_BYTES: usize = 1 << 20;
 
-/// What an excerpt takes on disk at most, beside the bytes that the rules count for its messages.
+/// The maximum disk space that an excerpt uses beyond the bytes that the state machine counts for its messages.
 const EXCERPT_OVERHEAD_BYTES: u64 = 128;
 
 fn is_snapshot_due(growth: Growth, snapshot_every: u64) -> bool {
@@ -30,14 +31,14 @@ fn is_snapshot_due(growth: Growth, snapshot_every: u64) -> bool {
         && growth.bytes >= LOG_PER_SNAPSHOT * growth.snapshot_bytes
 }
 
-/// Takes snapshots and purges, until Raft ends.
+/// Takes snapshots and purges the log until Raft shuts down.
 pub(super) async fn take_snapshots(handle: &GroupHandle, messages: &MessageStore, snapshot_every: u64) {
     let newest = || handle.raft.data_metrics().borrow_watched().snapshot.map_or(0, |last| last.index);
     let mut before = newest();
     loop {
         sleep_coarsely(LOOK_EVERY).await;
         let snapshot = newest();
-        // The later half stays, for followers that are a little behind.
+        // Keep the newer half of the entries since the previous snapshot, for followers that lag slightly.
         if snapshot > before && handle.raft.trigger().purge_log(before.midpoint(snapshot)).await.is_err() {
             return;
         }
@@ -49,7 +50,7 @@ pub(super) async fn take_snapshots(handle: &GroupHandle, messages: &MessageStore
     }
 }
 
-/// Sweeps without end.
+/// Sweeps the purged entries periodically. Never returns.
 pub(super) async fn sweep(handle: &GroupHandle, messages: &MessageStore) {
     let mut sweep = Sweep::default();
     let mut has_failed = false;
@@ -57,13 +58,13 @@ pub(super) async fn sweep(handle: &GroupHandle, messages: &MessageStore) {
         sleep_coarsely(LOOK_EVERY).await;
         let swept = sweep.advance(messages).await;
         if let (Err(error), false) = (&swept, has_failed) {
-            tracing::warn!(group = %handle.id, %error, "purged entries cannot be swept");
+            tracing::warn!(group = %handle.id, %error, "cannot reclaim the disk space of purged log entries");
         }
         has_failed = swept.is_err();
     }
 }
 
-/// Releases all that a restart has brought back.
+/// Releases all unneeded archived entries. A restart makes entries that were released earlier reappear.
 pub(super) fn release_unneeded(messages: &MessageStore) {
     let mut from = 0;
     while let Some((next, _)) = release_from(messages, from) {
@@ -71,19 +72,19 @@ pub(super) fn release_unneeded(messages: &MessageStore) {
     }
 }
 
-/// How far the purged entries are looked at.
+/// The progress of the sweep over the purged entries.
 #[derive(Default)]
 struct Sweep {
-    /// No entry from here on was looked at yet.
+    /// The first log index that has never been checked.
     unseen: u64,
-    /// Where the round through the others goes on.
+    /// The index at which the current pass over previously checked entries continues.
     round: Option<u64>,
-    /// What was applied when that round began. Needs change only with it.
+    /// The applied index when that pass started. Messages become unneeded only when the applied index changes.
     round_applied: u64,
 }
 
 impl Sweep {
-    /// Looks at all entries that were purged since the last call, and at some of the older ones.
+    /// Checks all entries purged since the last call, and checks some of the older entries again.
     async fn advance(&mut self, messages: &MessageStore) -> io::Result<()> {
         let applied = messages.replica.position().index;
         if self.round.is_none() && self.round_applied != applied {
@@ -100,7 +101,7 @@ impl Sweep {
     }
 }
 
-/// One step from an index on. Returns where the next begins; `None` at the end.
+/// Sweeps one batch of entries starting at `from`. Returns the start index of the next batch, or `None` at the end.
 async fn step(messages: &MessageStore, from: u64) -> io::Result<Option<u64>> {
     let Some((next, sparse)) = release_from(messages, from) else { return Ok(None) };
     let (mut excerpts, mut bytes) = (Vec::new(), 0);
@@ -121,12 +122,12 @@ async fn step(messages: &MessageStore, from: u64) -> io::Result<Option<u64>> {
     Ok(Some(next))
 }
 
-/// Releases the unneeded entries of one step. Returns where the next begins, and the entries of which a third is
-/// unneeded, with their bytes on disk.
+/// Releases the unneeded entries in one batch. Returns the start index of the next batch, and the index and disk size
+/// of each entry of which more than a third is unneeded.
 fn release_from(messages: &MessageStore, from: u64) -> Option<(u64, Vec<(u64, u64)>)> {
     let mut archived = messages.archive.archived(from, SWEEP_ENTRIES_MAX);
     let applied = messages.replica.read();
-    // The state knows nothing of the messages that were pulled for a snapshot until that is installed.
+    // Skip messages pulled for a snapshot: the state does not refer to them until the snapshot is installed.
     archived.retain(|(index, _)| *index <= applied.index().0);
     let next = archived.last()?.0 + 1;
     let (mut unneeded, mut sparse) = (Vec::new(), Vec::new());

@@ -36,7 +36,7 @@ fn a_copy_of_a_living_nodes_directory_takes_no_part_and_the_nodes_clients_notice
     cluster.wait_ready();
     let mut device = cluster.connect(2, "of-the-original");
     let clone = cluster.add_node_with("n4", Some(&copied));
-    is_refused(&mut cluster, clone, "another process is this node");
+    is_refused(&mut cluster, clone, "another process is already running as this node");
     device.ping().unwrap();
     cluster.assert_online(&[0, 1, 2], "of-the-original", true);
 }
@@ -56,7 +56,7 @@ fn a_disk_that_was_put_back_is_refused_and_an_empty_one_joins_again() {
     std::fs::rename(&before, &now).unwrap();
     let starts = std::fs::read(now.join("starts")).unwrap();
     cluster.nodes[2].start();
-    is_refused(&mut cluster, 2, "older than what the other nodes know of it");
+    is_refused(&mut cluster, 2, "the data directory is out of date");
     assert_eq!(std::fs::read(now.join("starts")).unwrap(), starts, "refused starts must not make it look current");
     std::fs::remove_dir_all(&now).unwrap();
     cluster.nodes[2].kill();
@@ -103,7 +103,7 @@ fn a_member_without_its_disk_and_its_seeds_never_serves_as_a_second_cluster() {
     deadline::until("it refuses to bootstrap", SOON, || {
         assert_eq!(cluster.ask(2, "device").ok(), None);
         let log = cluster.nodes[2].log_end();
-        if log.contains("so it does not bootstrap another") { Ok(()) } else { Err(log) }
+        if log.contains("not bootstrapping a new cluster") { Ok(()) } else { Err(log) }
     });
     // Out of reach of its cluster it cannot know, until it is dialled again.
     cluster.nodes[..2].iter_mut().for_each(|node| node.pause());
@@ -143,7 +143,7 @@ fn nodes_that_were_thought_lost_serve_nobody_once_their_cluster_is_made_anew() {
     cluster.wait_node_ready(2);
     // Together they are a majority of the old cluster.
     cluster.nodes[..2].iter_mut().for_each(|node| node.start());
-    [0, 1].into_iter().for_each(|place| is_refused(&mut cluster, place, "made anew from its backup"));
+    [0, 1].into_iter().for_each(|place| is_refused(&mut cluster, place, "restored from its backup"));
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn drop_oldest_keeps_the_newest_messages_and_the_loss_is_shown_logged_and_publis
     assert_eq!((&event["event"], &event["clientid"]), (&"session.queue_full".into(), &"sleepy".into()));
     rollcall_test_cluster::deadline::until("a node logs the client id", WITHIN, || {
         let logs = ALL.map(|place| std::fs::read_to_string(cluster.nodes[place].log()).unwrap()).concat();
-        let warning = logs.lines().find(|line| line.contains("is full and drops") && line.contains("sleepy"));
+        let warning = logs.lines().find(|line| line.contains("is full and is dropping") && line.contains("sleepy"));
         warning.map(drop).ok_or_else(|| "no such line".to_owned())
     });
     assert_gets(&mut resume(&cluster, 2, &device), 7..LIMIT + 7);

@@ -16,7 +16,7 @@ fn the_load_generator_makes_fills_resumes_and_deletes_persistent_sessions() {
     bench(0, "sessions subscribe --count 9", 0, "9 sessions");
     bench(1, "sessions queue --count 9 --inflight 2 --messages 120", 0, "1080 messages");
     bench(2, "sessions resume --count 9 --messages 110", 0, "990 messages");
-    bench(0, "sessions resume --count 1", 1, "in place of number 0");
+    bench(0, "sessions resume --count 1", 1, "expected message number 0");
     bench(0, "sessions delete --count 9", 0, "9 sessions");
     assert!(!has_session("VIN0000009"));
 

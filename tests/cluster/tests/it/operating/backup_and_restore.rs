@@ -110,13 +110,13 @@ fn backed_up(file: &Path) -> BTreeMap<String, u64> {
     assert!(changes.load(Ordering::SeqCst) > 3, "it was no backup under load");
 
     let again = rollcall(&cluster, 1, ADMIN, &["backup", "--output", file.to_str().unwrap()]);
-    assert!(again.0 == Some(1) && again.1.contains("is there already"), "{again:?}");
+    assert!(again.0 == Some(1) && again.1.contains("already exists"), "{again:?}");
     let other = file.with_extension("other");
     let refused = rollcall(&cluster, 1, OPERATOR, &["backup", "--output", other.to_str().unwrap()]);
     assert!(refused.0 == Some(1) && refused.1.contains("403") && !other.exists(), "{refused:?}");
     // Not into what is in use; nobody notices.
     let refused = rollcall(&cluster, 0, ADMIN, &["restore", file.to_str().unwrap()]);
-    assert!(refused.0 == Some(1) && refused.1.contains("the cluster has, or had, clients"), "{refused:?}");
+    assert!(refused.0 == Some(1) && refused.1.contains("the cluster is not empty: it has or had"), "{refused:?}");
     clients.iter_mut().for_each(|client| client.ping().unwrap());
     ids.iter().map(|id| (id.clone(), cluster.ask(0, id).unwrap().epoch.unwrap())).collect()
 }
@@ -143,7 +143,7 @@ fn a_new_cluster_goes_on_from_a_backup_that_was_taken_under_load() {
     std::fs::write(&bad, &flipped).unwrap();
     for (arguments, said) in [
         (vec!["restore", bad.to_str().unwrap()], "the backup is damaged at"),
-        (vec!["restore", path, "--check"], "whole"),
+        (vec!["restore", path, "--check"], "verified"),
     ] {
         let (code, text) = rollcall(&cluster, 0, ADMIN, &arguments);
         assert!(text.contains(said), "{code:?} {text}");
@@ -154,7 +154,7 @@ fn a_new_cluster_goes_on_from_a_backup_that_was_taken_under_load() {
 
     // One that breaks off is known for ever, by every node, over the death of one; and nobody is served.
     let answer = send(&cluster, 1, &whole[..whole.len() - 40]);
-    assert!(answer.status == 400 && answer.text().contains("was cut"), "{}", answer.text());
+    assert!(answer.status == 400 && answer.text().contains("is truncated"), "{}", answer.text());
     ALL.iter().for_each(|place| says(&cluster, *place, "being restored"));
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
@@ -195,7 +195,7 @@ fn a_new_cluster_goes_on_from_a_backup_that_was_taken_under_load() {
     // Whoever was connected with a will had it told, once.
     assert_hears(&mut wills, "gone", b"will", WILLS_WITHIN);
     let again = rollcall(&cluster, 0, ADMIN, &["restore", path]);
-    assert!(again.0 == Some(1) && again.1.contains("restored here already"), "{again:?}");
+    assert!(again.0 == Some(1) && again.1.contains("was already restored into"), "{again:?}");
     // And what was restored is kept as anything else is.
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster.start_all();

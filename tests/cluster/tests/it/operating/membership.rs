@@ -62,7 +62,7 @@ fn two_nodes_join_and_take_their_share_while_clients_come_and_go() {
 fn an_operator_waits_until_a_node_has_joined_and_until_it_has_left() {
     let mut cluster = cluster();
     let (code, text) = outcome(cli(&cluster, (1, OPERATOR), &["join", "n4", "--timeout-s", "1"]).output());
-    assert!(code == Some(1) && text.contains("n4 is no member yet: start it"), "{code:?} {text}");
+    assert!(code == Some(1) && text.contains("n4 is not a member yet: start it"), "{code:?} {text}");
     let verb = cli(&cluster, (1, OPERATOR), &["join", "n4", "--timeout-s", "90"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -70,7 +70,7 @@ fn an_operator_waits_until_a_node_has_joined_and_until_it_has_left() {
         .unwrap();
     let fourth = cluster.add_node("n4");
     let (code, text) = outcome(verb.wait_with_output());
-    assert!(code == Some(0) && text.contains("n4 is a member, serves, and has its share"), "{code:?} {text}");
+    assert!(code == Some(0) && text.contains("n4 is a member, serves clients and has its share"), "{code:?} {text}");
     cluster.wait_node_ready(fourth);
     assert!(replicas_at(&cluster, fourth).unwrap() >= 4);
     let (code, text) = outcome(cli(&cluster, (1, OPERATOR), &["leave", "n4", "--wait", "--timeout-s", "90"]).output());

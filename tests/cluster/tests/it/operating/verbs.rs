@@ -76,11 +76,11 @@ fn clients_are_listed_by_what_is_wanted_of_them_and_kicked(cluster: &Cluster) {
     assert!(json.chars().all(|c| c == '\n' || !c.is_control()), "{json:?}");
     assert_eq!(serde_json::from_str::<Value>(json.lines().next().unwrap()).unwrap()["client_id"], steering);
 
-    assert_eq!(operator.says(&["kick", "verb/1"]), "verb/1: its connection is over\n");
+    assert_eq!(operator.says(&["kick", "verb/1"]), "verb/1: disconnected\n");
     assert!(operator.refuses(&["kick", "verb/1"]).contains("404"), "it is gone");
     let kicked = json!({"client_id": "verb/2", "kicked": true, "session_deleted": true});
     assert_eq!(operator.json(&["kick", "verb/2", "--delete-session"]), kicked);
-    assert_eq!(operator.says(&["kick", steering]), "verb/\\u{1b}[2J\\u{9b}2J: its connection is over\n");
+    assert_eq!(operator.says(&["kick", steering]), "verb/\\u{1b}[2J\\u{9b}2J: disconnected\n");
     for client in &mut clients {
         assert_eq!(client.to_the_end(SOON).unwrap().len(), 1);
     }

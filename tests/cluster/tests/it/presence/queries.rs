@@ -307,7 +307,7 @@ fn a_batch_costs_as_much_as_its_ids_one_by_one_and_over_quota_nothing_is_answere
     // More than the instance may do in a second is never admitted, and the answer says what helps.
     let beyond = batch(to, &ids).unwrap();
     over_quota(&beyond);
-    assert!(beyond.text().contains("ask for fewer at once"), "{beyond:?}");
+    assert!(beyond.text().contains("send smaller batches"), "{beyond:?}");
     // The quota follows the demand to this node: then it has enough for these in one second.
     deadline::until("the batch is admitted", SOON, || match batch(to, &ids[..200])? {
         response if response.status == 200 => Ok(()),
