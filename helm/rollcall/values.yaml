@@ -1,139 +1,139 @@
-# Every value with its default. A line of two dashes stands above each: README.md is made from them.
+# All values with their defaults. tests/deploy/readme.py generates README.md from the comments that start with two dashes.
 
-# -- How many nodes run. To shrink, change it with `helm upgrade`: a job then has the nodes that go hand over what they hold. `kubectl scale` runs no such job.
+# -- Number of nodes. To scale in, change it with `helm upgrade`: a job then moves the data off the removed nodes. `kubectl scale` does not run that job.
 replicas: 3
 
-# -- Replaces the chart's name in the names of objects.
+# -- Replaces the chart name in resource names.
 nameOverride: ""
-# -- Replaces the whole name of objects; at most 45 characters, since pods, claims and services are named after it.
+# -- Replaces the full resource name. At most 45 characters, because pod, PVC and Service names are derived from it.
 fullnameOverride: ""
-# -- The cluster's DNS domain, in which nodes find each other.
+# -- DNS domain of the Kubernetes cluster, used for node discovery.
 clusterDomain: cluster.local
 
 image:
-  # -- Where the image is; build it from the repository's Dockerfile.
+  # -- Image repository. Build the image from the project's Dockerfile.
   repository: rollcall
-  # -- Its tag; empty: the chart's appVersion.
+  # -- Image tag. Defaults to the chart's appVersion.
   tag: ""
-  # -- A digest (`sha256:…`), which wins over the tag.
+  # -- Image digest (`sha256:…`). Overrides the tag.
   digest: ""
-  # -- When the image is pulled.
+  # -- Image pull policy.
   pullPolicy: IfNotPresent
-# -- Names of secrets for a private registry.
+# -- Pull secrets for a private registry.
 imagePullSecrets: []
 
 cluster:
-  # -- Name of the cluster; a node with another one is turned away.
+  # -- Name of the Rollcall cluster. A node with a different cluster name is rejected.
   name: rollcall
-  # -- How many nodes found the cluster when it is first made: pods 0 to this less one. Leave it as it was at the installation; nodes beyond it join.
+  # -- Number of pods, starting at pod 0, that bootstrap the cluster. Do not change it after installation; additional pods join the existing cluster.
   bootstrapNodes: 3
-  # -- How many partitions the space of client ids has; fixed when the cluster is first made.
+  # -- Number of partitions of the client id space. Fixed at bootstrap.
   partitions: 6
-  # -- How many nodes hold a copy of each partition.
+  # -- Number of replicas of each partition.
   copies: 3
   tls:
-    # -- Mutual TLS between nodes, beside the cluster's secret.
+    # -- Use mutual TLS between nodes, in addition to the cluster secret.
     enabled: false
-    # -- A secret with `ca.crt`, `tls.crt` and `tls.key`, valid for every pod's DNS name. Empty with cert-manager.
+    # -- Secret with `ca.crt`, `tls.crt` and `tls.key`, valid for every pod's DNS name. Leave empty if you use cert-manager.
     secretName: ""
-    # -- Let cert-manager make that secret with the issuer of `certManager.issuerRef`.
+    # -- Have cert-manager create the node certificate, using `certManager.issuerRef`.
     certManager: false
 
 secrets:
-  # -- A secret of yours with the keys `cluster-secret` and `admin-password`. Empty: made at the first installation and kept from then on. Needed where the chart is rendered without a cluster (`helm template`, GitOps), since each rendering would make new ones. `admin-password` has to be the one that `admin` has: hooks ask with it.
+  # -- Existing Secret with the keys `cluster-secret` and `admin-password`. If empty, the chart generates one at the first installation and keeps it. Required if you render the chart without cluster access (`helm template`, GitOps), because each rendering would generate new values. `admin-password` must be the current password of `admin`, because the hooks authenticate with it.
   existingSecret: ""
 
-# -- Accounts made when the cluster is first formed, beside `admin`: `username`, `role` (admin, operator, viewer, client), and `password` or `existingSecret` with `name` and `key`. With neither, a password is made and kept in the chart's secret under `user-<username>`.
+# -- Users created at bootstrap, in addition to `admin`. Each has `username`, `role` (admin, operator, viewer, client), and either `password` or `existingSecret` with `name` and `key`. If neither is set, the chart generates a password and stores it in its Secret under `user-<username>`.
 users: []
 
-# -- Further settings by section and key, as in the configuration reference; those that the chart sets itself are refused, and secrets: these come as `secretFiles` or `extraEnv`.
+# -- Additional settings by section and key, as in the configuration reference. Keys that the chart sets itself are rejected. So are secrets: pass them with `secretFiles` or `extraEnv`.
 config: {}
 
-# -- Further environment variables of the nodes, in the form of a container's `env`; a setting's variable wins over `config`.
+# -- Additional environment variables for the nodes, in the format of a container's `env`. A variable for a setting overrides `config`.
 extraEnv: []
 
-# -- Names of secrets whose keys are files for the nodes, below `/etc/rollcall/files/<name>/`: what `config` names as `auth.jwt.secret_file`, `auth.http.ca_file` and the like.
+# -- Names of Secrets to mount under `/etc/rollcall/files/<name>/`, one file per key. Use them for settings such as `auth.jwt.secret_file` and `auth.http.ca_file`.
 secretFiles: []
 
 listeners:
-  # -- Address that all listeners bind; `[::]` for IPv6 and dual stack.
+  # -- Bind address of all listeners. Use `[::]` for IPv6 or dual stack.
   address: 0.0.0.0
-  # -- MQTT over WebSocket on port 8083.
+  # -- Enable MQTT over WebSocket on port 8083.
   ws: true
 
 tls:
-  # -- MQTT over TLS (8883), over secure WebSocket (8084), and HTTPS (8443) for clients.
+  # -- Enable MQTT over TLS (8883), MQTT over secure WebSocket (8084) and HTTPS (8443) for clients.
   enabled: false
-  # -- Take the ports without TLS out of the services; pods of this release still reach them.
+  # -- Remove the plaintext ports from the client Services. Pods of this release can still reach them.
   only: false
-  # -- A secret with `tls.crt` and `tls.key`. Empty with cert-manager.
+  # -- Secret with `tls.crt` and `tls.key`. Leave empty if you use cert-manager.
   secretName: ""
-  # -- Let cert-manager make that secret with the issuer of `certManager.issuerRef`.
+  # -- Have cert-manager create the server certificate, using `certManager.issuerRef`.
   certManager: false
-  # -- DNS names on that certificate, beside those of the services.
+  # -- DNS names on the cert-manager certificate, in addition to those of the Services.
   dnsNames: []
-  # -- A secret with `ca.crt`: clients must show a certificate signed by it.
+  # -- Secret with `ca.crt`. If set, clients must present a certificate signed by that CA.
   clientCaSecretName: ""
 
 certManager:
   issuerRef:
-    # -- The issuer's name.
+    # -- Name of the issuer.
     name: ""
-    # -- Its kind.
+    # -- Kind of the issuer.
     kind: Issuer
-    # -- Its API group.
+    # -- API group of the issuer.
     group: cert-manager.io
 
 service:
   mqtt:
-    # -- Type of the service for devices.
+    # -- Type of the MQTT Service, which devices connect to.
     type: ClusterIP
-    # -- Annotations of it.
+    # -- Annotations of the MQTT Service.
     annotations: {}
-    # -- `Local` keeps the devices' addresses, `Cluster` uses every machine. Empty: `Local` for a LoadBalancer, else `Cluster`.
+    # -- `Local` preserves the devices' source addresses; `Cluster` routes through every machine. If empty, `Local` for a LoadBalancer and `Cluster` otherwise.
     externalTrafficPolicy: ""
-    # -- Address ranges that may use a LoadBalancer.
+    # -- Source address ranges allowed to reach the MQTT LoadBalancer.
     loadBalancerSourceRanges: []
   http:
-    # -- Type of the service for the status query.
+    # -- Type of the HTTP Service, which serves status queries.
     type: ClusterIP
-    # -- Annotations of it.
+    # -- Annotations of the HTTP Service.
     annotations: {}
-    # -- The same for those who ask.
+    # -- Same as `service.mqtt.externalTrafficPolicy`, for HTTP clients.
     externalTrafficPolicy: ""
-    # -- Address ranges that may use a LoadBalancer.
+    # -- Source address ranges allowed to reach the HTTP LoadBalancer.
     loadBalancerSourceRanges: []
 
 persistence:
-  # -- Size of each node's claim. Persistent sessions may hold a quarter of it, 4 GiB at most, unless `config.limits.inbox_bytes` is set.
+  # -- Size of each node's PersistentVolumeClaim (PVC). Persistent sessions may use a quarter of it, up to 4 GiB, unless `config.limits.inbox_bytes` is set.
   size: 8Gi
-  # -- Its storage class; empty: the cluster's default. Logs are synced before anything is acknowledged, so its sync time is the time of a CONNECT.
+  # -- Storage class; empty uses the cluster's default. Nodes sync their logs before they acknowledge, so the disk's sync latency determines CONNECT latency.
   storageClass: ""
-  # -- Its access modes.
+  # -- Access modes of the PVCs.
   accessModes: [ReadWriteOnce]
-  # -- What becomes of the claims of pods that are scaled away: `Retain` or `Delete`. A node that left cannot use its data again, so its claim has to go before its pod may come back; with `Delete`, `kubectl scale` destroys data.
+  # -- What happens to the PVCs of pods removed by scaling in: `Retain` or `Delete`. A removed node cannot reuse its data, so its PVC must be deleted before you scale out again. With `Delete`, `kubectl scale` destroys data.
   whenScaled: Retain
 
-# -- Processor and memory of a node.
+# -- CPU and memory of each node.
 resources:
   requests:
     cpu: 500m
     memory: 512Mi
 
-# -- `preferred`, `required` or `off`: no two nodes on one machine.
+# -- Pod anti-affinity that keeps nodes on separate machines: `preferred`, `required` or `off`.
 antiAffinity: preferred
 topologySpread:
-  # -- Spread nodes over the values of this label of machines; empty: not.
+  # -- Machine label across whose values the pods are spread. Empty disables spreading.
   key: topology.kubernetes.io/zone
   # -- `ScheduleAnyway` or `DoNotSchedule`.
   whenUnsatisfiable: ScheduleAnyway
-# -- The label of the pod that names its zone, by which replicas are spread (Kubernetes 1.35 copies `topology.kubernetes.io/zone` to pods; otherwise something of yours must). Empty: each node is a zone of its own.
+# -- Pod label that holds the pod's zone, used to spread replicas across zones. Kubernetes 1.35 copies `topology.kubernetes.io/zone` to pods; otherwise you must set the label yourself. If empty, each node is its own zone.
 zonePodLabel: ""
-# -- Machines that may run nodes.
+# -- Node selector of the pods.
 nodeSelector: {}
-# -- Taints that nodes tolerate.
+# -- Tolerations of the pods.
 tolerations: []
-# -- Replaces the affinity that `antiAffinity` makes.
+# -- Affinity of the pods. Overrides `antiAffinity`.
 affinity: {}
 # -- Priority class of the pods.
 priorityClassName: ""
@@ -143,63 +143,63 @@ podAnnotations: {}
 podLabels: {}
 
 podDisruptionBudget:
-  # -- How many nodes may be evicted at a time. More than one can cost the quorum of three.
+  # -- Maximum number of nodes evicted at once. With three replicas, more than one can break the quorum.
   maxUnavailable: 1
 
 shutdown:
-  # -- Seconds between the pod's removal from the services and the drain, so that no client is sent to a node that stops.
+  # -- Seconds between removing the pod from the Services and draining it, so that no client is routed to a stopping node.
   delaySeconds: 5
-  # -- Seconds until a node that still drains is killed, the delay included.
+  # -- Seconds until a node that is still draining is killed, including `shutdown.delaySeconds`.
   graceSeconds: 60
 
 preflight:
-  # -- Before an upgrade changes anything, one job pulls the image and another checks the settings. Switch it off where the same upgrade makes secrets of yours that the settings name.
+  # -- Run two jobs before an upgrade changes anything: one pulls the image, and one validates the settings. Disable this if the settings refer to Secrets of your own that the same upgrade creates.
   enabled: true
-  # -- Seconds that each of them has. Give more where a pod may wait long for a machine or an image.
+  # -- Timeout of each preflight job, in seconds. Increase it if scheduling or pulling the image can be slow.
   seconds: 45
 
 test:
-  # -- Keep the pod of a `helm test` that has passed, as `helm test --logs` needs it. `helm uninstall` does not remove it.
+  # -- Keep the pod of a successful `helm test`, which `helm test --logs` needs. `helm uninstall` does not remove it.
   keepPod: true
 
 leave:
-  # -- Seconds that the job before an upgrade gives the nodes that go to hand over what they hold. Helm waits for five minutes, unless its `--timeout` says more.
+  # -- Seconds that the pre-upgrade job waits for removed nodes to transfer their data. Helm itself waits for five minutes, unless its `--timeout` is longer.
   waitSeconds: 900
 
 networkPolicy:
-  # -- Keep everybody but the nodes from the ports between nodes, and everybody but the release from the admin port.
+  # -- Create a NetworkPolicy that restricts the inter-node port to the nodes, and the admin port to the release's pods.
   enabled: true
-  # -- Who may reach MQTT and HTTP, in the form of a policy's `from`; empty: everybody.
+  # -- Sources allowed to reach MQTT and HTTP, in the format of a NetworkPolicy's `from`. Empty allows all sources.
   clientsFrom: []
-  # -- Who may reach the admin port beside the release's own pods, in the form of a policy's `from`: Prometheus above all.
+  # -- Sources allowed to reach the admin port in addition to the release's pods, in the format of a NetworkPolicy's `from`. Add Prometheus here.
   adminFrom: []
 
 serviceAccount:
-  # -- Make a service account; it has no rights, and no token is mounted.
+  # -- Create a ServiceAccount. It has no permissions, and its token is not mounted.
   create: true
-  # -- Its name; empty: the release's.
+  # -- Name of the ServiceAccount. If empty, a created one is named after the release.
   name: ""
-  # -- Annotations of it.
+  # -- Annotations of the ServiceAccount.
   annotations: {}
 
 metrics:
   serviceMonitor:
-    # -- Have the Prometheus operator scrape every node.
+    # -- Create a ServiceMonitor, so that the Prometheus operator scrapes every node.
     enabled: false
-    # -- How often.
+    # -- Scrape interval.
     interval: 15s
-    # -- Labels that your Prometheus selects by.
+    # -- Labels by which your Prometheus selects the ServiceMonitor.
     labels: {}
   prometheusRule:
-    # -- Alert rules for the Prometheus operator.
+    # -- Create a PrometheusRule with the alert rules.
     enabled: false
-    # -- Labels that your Prometheus selects by.
+    # -- Labels by which your Prometheus selects the PrometheusRule.
     labels: {}
   dashboards:
-    # -- A ConfigMap with the dashboard, as Grafana's sidecar finds it.
+    # -- Create a ConfigMap with the dashboard, for Grafana's sidecar.
     enabled: false
-    # -- Labels that your Grafana selects by.
+    # -- Labels by which Grafana's sidecar selects the ConfigMap.
     labels:
       grafana_dashboard: "1"
-    # -- Annotations of it, such as a folder.
+    # -- Annotations of the ConfigMap, for example the Grafana folder.
     annotations: {}

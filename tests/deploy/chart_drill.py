@@ -104,7 +104,7 @@ def drill(program):
         founders = run.members()
 
         output = cluster.upgrade(five)
-        assert "no member has to go" in output, output
+        assert "no member to remove" in output, output
         run.say(f"3 to 5: all ready after {cluster.all_ready(READY_S):.1f} s")
         # Scaling out has restarted nobody, so the devices of before are where they were.
         run.ask_everywhere()
@@ -121,7 +121,7 @@ def drill(program):
         back = Rendered({"replicas": 3}, upgrade=True)
         awaited("the killed node is known to be down", lambda: "down" in nodes_table(cluster), 30)
         code, output = cluster.hook(back.leave(), 60)
-        assert code == 1 and "nothing leaves while a member that stays is down" in output, output
+        assert code == 1 and "cannot scale in while a remaining member is down" in output, output
         assert len(run.members()) == 5
         down.schedule()
         run.say(f"refused to shrink while {down.name} was down; it is back after {cluster.all_ready(READY_S):.1f} s")
@@ -171,7 +171,7 @@ def password_changed(run, cluster, rendered):
         assert code == 1 and f"the password in the secret {SECRET}" in output, output
     cluster.secrets = {SECRET: SECRETS[SECRET] | {"admin-password": changed}}
     code, output = cluster.hook(rendered.leave(), 60)
-    assert code == 0 and "no member has to go" in output, output
+    assert code == 0 and "no member to remove" in output, output
     run.say("a password that was changed is told by the hooks, and taken from the secret")
 
 

@@ -14,9 +14,9 @@ from rendering import CHART
 PAGE = CHART / "README.md"
 SECTIONS = CHART / "files" / "sections.yaml"
 
-HEAD = """# The chart rollcall
+HEAD = """# Rollcall Helm chart
 
-A cluster of [Rollcall](../../README.md) nodes as a StatefulSet. How to use it:
+This chart runs a [Rollcall](../../README.md) cluster as a StatefulSet. See the guides:
 [deploy](../../docs/operating/deploy.md), [scale](../../docs/operating/scale.md),
 [upgrade](../../docs/operating/upgrade.md), [monitor](../../docs/operating/monitor.md).
 
@@ -28,9 +28,9 @@ helm test rollcall
 
 ## Values
 
-Made from `values.yaml`; a test compares.
+This table is generated from `values.yaml`, and a test checks that it is up to date.
 
-| key | default | what it is |
+| key | default | description |
 |---|---|---|
 """
 
@@ -86,7 +86,7 @@ def sections():
 
     made = kept(yaml.safe_load((CHART / "values.yaml").read_text()), schema)
     only = {key: value for key, value in made.items() if isinstance(value, dict)}
-    return "# Made from values.yaml by tests/deploy/readme.py.\n" + yaml.safe_dump(only, sort_keys=False)
+    return "# Generated from values.yaml by tests/deploy/readme.py.\n" + yaml.safe_dump(only, sort_keys=False)
 
 
 if __name__ == "__main__":

@@ -161,7 +161,7 @@ class Values(unittest.TestCase):
         self.refused({"tls": {"enabled": True, "certManager": True}}, "set certManager.issuerRef.name")
         self.refused({"tls": {"only": True}}, "tls.only")
         self.refused({"cluster": {"tls": {"enabled": True}}}, "set cluster.tls.secretName")
-        self.refused({"users": [{"username": "admin"}]}, "made by the chart")
+        self.refused({"users": [{"username": "admin"}]}, "created by the chart")
         self.refused({"secrets": {"existingSecret": "s"}, "users": [{"username": "a"}]}, "needs an existingSecret")
 
     def test_the_page_about_the_values_is_made_from_them(self):
@@ -394,7 +394,7 @@ class Leaving(unittest.TestCase):
 
     def test_the_notes_warn_of_what_survives_nothing(self):
         # Two nodes survive no failure.
-        self.assertIn("WARNING: 2 nodes survive no failure", Rendered({"replicas": 2}, upgrade=True).notes)
+        self.assertIn("WARNING: 2 node(s) cannot tolerate a failure", Rendered({"replicas": 2}, upgrade=True).notes)
         self.assertNotIn("WARNING", Rendered().notes)
         self.assertIn("kubectl scale", Rendered().notes)
 

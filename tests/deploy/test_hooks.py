@@ -89,7 +89,7 @@ class Leaving(unittest.TestCase):
         for answer in ((1, UNREACHED), "", "name  id  state  zone  partitions  votes  mesh\n", (2, "no such verb")):
             run = shrink(nodes=[answer])
             self.assertEqual((run.code, run.told), (1, []), run.said)
-            self.assertNotIn("no member has to go", run.said)
+            self.assertNotIn("no member to remove", run.said)
             self.assertIn("--no-hooks", run.said)
             self.assertLess(run.waited, 40, "an upgrade names its cause within a minute")
 
@@ -120,7 +120,7 @@ class Leaving(unittest.TestCase):
     def test_a_member_that_stays_and_is_down_keeps_all(self):
         run = shrink(nodes=[table(**FIVE | {"n1": "down"})])
         self.assertEqual((run.code, run.told), (1, []), run.said)
-        self.assertIn(f"a member that stays is down: {NAME}-1", run.said)
+        self.assertIn(f"a remaining member is down: {NAME}-1", run.said)
 
     def test_an_upgrade_that_will_wait_for_a_drained_member_says_so(self):
         run = shrink(nodes=[table(n0="alive", n1="drained", n2="alive")])

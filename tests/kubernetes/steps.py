@@ -65,7 +65,7 @@ def readme(drill: Drill) -> None:
     drill.type("README.md", "helm install")
     drill.type("helm/rollcall/README.md", "rollout status")
     drill.type("helm/rollcall/README.md", "helm test")
-    assert "is well" in sh("kubectl logs rollcall-check")
+    assert " passed" in sh("kubectl logs rollcall-check")
     sh("helm uninstall rollcall")
 
 
@@ -88,7 +88,7 @@ def install(drill: Drill) -> None:
 def helm_test(drill: Drill) -> None:
     """`helm test`; strangers reach MQTT and HTTP alone"""
     drill.type("NOTES", "helm test")
-    assert all(line.endswith("is well") for line in kubectl("logs rollcall-check").splitlines())
+    assert all(line.endswith(" passed") for line in kubectl("logs rollcall-check").splitlines())
     for pod in kube.pods().values():
         assert [port for port in (1883, 7400, 8080, 8081) if is_open(pod.address, port)] == [1883, 8080]
 
@@ -157,7 +157,7 @@ def wrong_image(drill: Drill) -> None:
 def change_lease(drill: Drill) -> None:
     """another lease, three pods"""
     said = drill.change("config.cluster.lease_ms=7000")
-    assert "no member has to go" in said and "--no-hooks" not in said, said
+    assert "no member to remove" in said and "--no-hooks" not in said, said
     drill.await_pods(3)
     drill.revision = int(re.search(r"REVISION: (\d+)", said)[1])
 
@@ -233,7 +233,7 @@ def repair(drill: Drill) -> None:
     awaited("all pods are gone", lambda: not kube.pods(), READY_WITHIN_S)
     with refused_in_time():
         assert "--no-hooks" in drill.change("replicas=3", fails=True)
-    assert "no node answers" in drill.type("upgrade", "logs job/rollcall-leave")
+    assert "no node responds" in drill.type("upgrade", "logs job/rollcall-leave")
     drill.type("upgrade", "--no-hooks", "replicas=3")
     drill.await_pods(3)
 

@@ -1,5 +1,5 @@
-# Alert rules for Prometheus. The chart puts them into a PrometheusRule, the compose file mounts them as they are. They
-# expect the labels `job="rollcall"`, `cluster` and `node` on every series. Tests of them: tests/deploy/alerts_test.yml.
+# Prometheus alert rules. The chart wraps them in a PrometheusRule, and the compose file mounts them unchanged. They expect
+# the labels `job="rollcall"`, `cluster` and `node` on every series. Their tests are in tests/deploy/alerts_test.yml.
 groups:
   - name: rollcall-answers
     rules:
@@ -11,8 +11,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.node }} refuses {{ $value | humanizePercentage }} of the status queries"
-          description: Answers cannot be known there now; without a quorum 503 is the right answer. See which groups lack a leader, and which nodes are down.
+          summary: "{{ $labels.node }} returns 503 for {{ $value | humanizePercentage }} of status queries"
+          description: The node cannot determine client status. 503 is expected without a quorum. Check which groups have no leader and which nodes are down.
       - alert: RollcallStatusSlow
         expr: |
           histogram_quantile(0.99, sum by (cluster, node, le) (rate(rollcall_status_query_seconds_bucket[5m]))) > 0.5
@@ -20,23 +20,23 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "the slowest hundredth of status queries takes {{ $value | humanizeDuration }} on {{ $labels.node }}"
-          description: A query needs a round between nodes. Compare the time of commits and the links between nodes.
+          summary: "p99 status query latency on {{ $labels.node }} is {{ $value | humanizeDuration }}"
+          description: Each query needs a round trip between nodes. Check the commit latency and the network between nodes.
       - alert: RollcallPresenceMismatch
         expr: rollcall_presence_mismatch > 0
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} sockets and records of {{ $labels.node }} do not agree"
-          description: The node repairs such differences within a lease. One that stays is a fault; keep its log.
+          summary: "{{ $labels.node }} has {{ $value }} mismatches between open sockets and presence records"
+          description: The node normally repairs mismatches within one lease. A lasting mismatch is a bug; keep the node's log.
       - alert: RollcallInvariantViolated
         expr: rollcall_invariant_violations_total > 0
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.node }} found {{ $labels.invariant }} violated"
-          description: A promise does not hold on this node. Keep its log and its data directory, and report it.
+          summary: "{{ $labels.node }} detected a violation of the invariant {{ $labels.invariant }}"
+          description: A guarantee was violated on this node. Keep its log and its data directory, and report a bug.
 
   - name: rollcall-nodes
     rules:
@@ -46,8 +46,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.node }} does not answer"
-          description: Its clients are offline once its lease is over. With more than half of a group's copies down, the group answers nothing.
+          summary: "{{ $labels.node }} is not responding"
+          description: Its clients are reported offline once its lease expires. A Raft group is unavailable while a majority of its replicas is down.
       - alert: RollcallMemberMissing
         expr: max by (cluster) (rollcall_members{state="down"}) > 0
         for: 5m
@@ -55,7 +55,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} members of {{ $labels.cluster }} are down"
-          description: They count in every quorum. Start them, or let them leave if they are not to come back. A node without an address raises no other alert.
+          description: Members that are down still count towards every quorum. Restart them, or remove them if they will not return. A node that has no address to scrape triggers no other alert.
       - alert: RollcallGroupWithoutLeader
         expr: sum by (cluster, group) (rollcall_raft_leader) == 0
         for: 30s
@@ -63,7 +63,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.group }} has no leader"
-          description: Clients of a partition can neither connect nor be asked for; of an inbox group, persistent sessions and their publishers wait. Most of its copies are down, or cannot reach each other.
+          description: For a partition, its clients cannot connect and their status cannot be queried. For an inbox group, persistent sessions and their publishers are blocked. A majority of the group's replicas are down or cannot reach each other.
       - alert: RollcallLeaseLost
         expr: |
           increase(rollcall_leases_lost_total[10m]) > 0
@@ -71,23 +71,23 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }} lost its lease and closed its clients"
-          description: It could not reach the cluster in time. Look at its links, its processor time and its disk.
+          summary: "{{ $labels.node }} lost its lease and disconnected its clients"
+          description: The node could not reach the cluster in time to renew its lease. Check its network, CPU and disk.
       - alert: RollcallNodeFenced
         expr: increase(rollcall_fences_total[10m]) > 0
         labels:
           severity: info
         annotations:
-          summary: "{{ $labels.node }} declared the clients of a dead node offline"
-          description: A node went without a drain in the last ten minutes.
+          summary: "{{ $labels.node }} marked the clients of a failed node offline"
+          description: A node stopped without draining in the last ten minutes.
       - alert: RollcallPairRelayed
         expr: rollcall_mesh_relayed_pairs > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }} reaches {{ $value }} nodes only over a third"
-          description: The direct way between nodes is cut. All goes on over a node that reaches both, until that one fails.
+          summary: "{{ $labels.node }} reaches {{ $value }} nodes only through a relay"
+          description: The direct link between two nodes is down. A third node that reaches both relays their traffic, which stops if the relay fails too.
 
   - name: rollcall-storage
     rules:
@@ -96,8 +96,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "the disk of {{ $labels.node }} refuses writes"
-          description: The node stops taking part. Mend the disk and start it again, or give it an empty directory and let it join again.
+          summary: "Disk writes are failing on {{ $labels.node }}"
+          description: The node has stopped serving and replicating. Repair the disk and restart the node, or give it an empty data directory so that it rejoins.
       - alert: RollcallSyncSlow
         expr: |
           histogram_quantile(0.99, sum by (cluster, node, le) (rate(rollcall_storage_sync_seconds_bucket[5m]))) > 0.25
@@ -105,8 +105,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "syncing takes {{ $value | humanizeDuration }} on {{ $labels.node }}"
-          description: Every CONNECT waits for a sync on most nodes. Leases are lost when it takes seconds.
+          summary: "p99 disk sync latency on {{ $labels.node }} is {{ $value | humanizeDuration }}"
+          description: Every CONNECT waits for a disk sync on a majority of replicas. Nodes lose their leases if a sync takes seconds.
 
   - name: rollcall-limits
     rules:
@@ -116,16 +116,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "the limit {{ $labels.kind }} has been reached for ten minutes"
-          description: What is above it is refused, slowed down or dropped. The page on limits says which.
+          summary: "The limit {{ $labels.kind }} has been exceeded for ten minutes"
+          description: Traffic above the limit is rejected, throttled or dropped. See the limits in the configuration reference.
       - alert: RollcallMessagesDropped
         expr: sum by (cluster, node, reason) (rate(rollcall_messages_dropped_total{reason=~"queue_full|peer_queue_full|peer_item_unreadable|no_member|retained_unavailable|retained_limit|events_full"}[5m])) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }} drops {{ $value | humanize }} messages a second: {{ $labels.reason }}"
-          description: Somebody does not get what was sent.
+          summary: "{{ $labels.node }} drops {{ $value | humanize }} messages per second: {{ $labels.reason }}"
+          description: Subscribers are missing published messages. The reason label gives the cause.
       - alert: RollcallConnectsRefused
         expr: |
           sum by (cluster) (rate(rollcall_connects_total{result!="accepted"}[5m]))
@@ -134,8 +134,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the connects are refused"
-          description: The label result says why; wrong credentials and reached limits are the common causes.
+          summary: "{{ $value | humanizePercentage }} of connection attempts are rejected"
+          description: The result label of rollcall_connects_total gives the cause. Common causes are wrong credentials and exceeded limits.
       - alert: RollcallCertificateRefused
         expr: |
           increase(rollcall_tls_reloads_total{result="refused"}[10m]) > 0
@@ -143,5 +143,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }} could not read a changed certificate"
-          description: It goes on with the one it has, until that one expires. Its log names the file.
+          summary: "{{ $labels.node }} could not reload a changed certificate"
+          description: The node keeps using its previous certificate until that expires. Its log names the file.

@@ -1,34 +1,34 @@
-# Connect, publish, status, on every pod. $HOSTS are the pods' DNS names, separated by spaces; $ROLLCALL_USER and
-# $ROLLCALL_PASSWORD an account that may connect, from the secret $SECRET.
+# Tests connect, publish and status queries on every pod. $HOSTS lists the pods' DNS names, separated by spaces.
+# $ROLLCALL_USER and $ROLLCALL_PASSWORD are the credentials of a user that may connect, from the secret $SECRET.
 # shellcheck shell=sh
 set -u
 fail() { echo "check: $*"; exit 1; }
-# A password that is not taken would otherwise look like nodes that do not answer.
+# Check the password first: a wrong one would otherwise look like unresponsive nodes.
 for host in $HOSTS; do
     said=$(rollcall nodes --url "http://$host:8081" 2>&1) && break
     case $said in
     *"rollcall: 401"* | *"rollcall: 403"*)
         echo "check: $said"
-        fail "the cluster does not take the account admin with the password in the secret $SECRET: it was changed, or a" \
-            "backup was restored. Put the present one there under admin-password"
+        fail "the cluster rejected the user admin with the password in the secret $SECRET: the password was changed, or a" \
+            "backup was restored. Store the current password in that secret under admin-password"
         ;;
     esac
 done
-# As the status query answers it: true or false.
+# Prints the status of client $2 as reported by host $1: true or false.
 answer() {
     rollcall status "$2" --url "http://$1:8080" --json --retries 20 | sed -n 's/.*"online":\([a-z]*\).*/\1/p'
 }
-# Waits up to 20 s: a connection's end is known when its claim is released.
+# Waits up to 20 s, because a disconnect is visible only after its claim is released.
 awaited() {
     tries=0
     until [ "$(answer "$1" "$2")" = "$3" ]; do
         tries=$((tries + 1))
-        [ "$tries" -lt 20 ] || fail "$1 does not say $3 of $2"
+        [ "$tries" -lt 20 ] || fail "$1 did not report online=$3 for client $2"
         sleep 1
     done
 }
-# Whether messages from one pod reach a subscriber on another, all of them. A node may be busy with a change of leaders, so
-# that this is tried again.
+# Succeeds if all messages published on one pod reach a subscriber on another. The caller retries, because a leader change
+# may be in progress.
 published() {
     report=$(rollcall bench publish --target "$1:1883" --subscribe-target "$2:1883" --clients 1 --qos 1 --rate 20 \
         --duration-s 1 --warm-up-ms 0 --topic-prefix "$3" --username "$ROLLCALL_USER" --json 2>&1) &&
@@ -45,14 +45,14 @@ for host in $HOSTS; do
     kill "$connected" || fail "a client could not stay connected to $host"
     wait "$connected" 2>/dev/null
     for asked in $HOSTS; do awaited "$asked" "${client}1" false; done
-    # To the next pod, and from the last one to the first: each sends once and receives once.
+    # Each pod publishes to the next, and the last to the first, so each sends once and receives once.
     subscriber=$(echo "$HOSTS $HOSTS" | tr ' ' '\n' | awk -v host="$host" 'found { print; exit } $0 == host { found = 1 }')
     tries=0
     until published "$host" "$subscriber" "$client"; do
         tries=$((tries + 1))
-        [ "$tries" -lt 5 ] || fail "messages from $host to $subscriber: $report"
+        [ "$tries" -lt 5 ] || fail "publishing from $host to $subscriber failed: $report"
         sleep 2
     done
-    echo "check: $host is well"
+    echo "check: $host passed"
     number=$((number + 1))
 done

@@ -1,4 +1,4 @@
-# Made from values.yaml by tests/deploy/readme.py.
+# Generated from values.yaml by tests/deploy/readme.py.
 image:
   repository: rollcall
   tag: ''

@@ -1,5 +1,5 @@
-{{- /* Every template begins with it. Sections that the values lack get their defaults: those that a file of values leaves empty, and
-       those that are newer than the values that `--reuse-values` brings. */ -}}
+{{- /* Every template includes this first. It fills in the defaults of missing sections: those that a values file leaves empty,
+       and those that are newer than the values kept by `--reuse-values`. */ -}}
 {{- define "rollcall.sections" -}}
 {{- include "rollcall.complete" (dict "values" .Values "defaults" (.Files.Get "files/sections.yaml" | fromYaml)) -}}
 {{- range $section, $keys := .Values.config -}}
@@ -48,7 +48,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 
-{{- /* Pods that are nodes; the leave job and the tests are pods of the release, too. */ -}}
+{{- /* Selects only the broker pods. The release also has pods for the hook jobs and the test. */ -}}
 {{- define "rollcall.nodeSelector" -}}
 {{ include "rollcall.selector" . }}
 app.kubernetes.io/component: node
@@ -62,7 +62,7 @@ app.kubernetes.io/component: node
 {{ include "rollcall.peers" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
-{{- /* Mesh addresses of the founders. It does not change with the number of replicas, so that scaling restarts nobody. */ -}}
+{{- /* Mesh addresses of the bootstrap nodes. The list does not depend on `replicas`, so scaling restarts no pod. */ -}}
 {{- define "rollcall.seeds" -}}
 {{- $name := include "rollcall.fullname" . -}}
 {{- $domain := include "rollcall.domain" . -}}
@@ -73,7 +73,7 @@ app.kubernetes.io/component: node
 {{- join "," $seeds -}}
 {{- end -}}
 
-{{- /* Kubernetes refuses it for a service that is reached from inside alone. */ -}}
+{{- /* Kubernetes rejects externalTrafficPolicy on a ClusterIP Service. */ -}}
 {{- define "rollcall.externalTraffic" -}}
 {{- if ne .type "ClusterIP" -}}
 externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Cluster" (eq .type "LoadBalancer")) }}
@@ -108,7 +108,7 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{ .Values.cluster.tls.secretName | default (printf "%s-mesh-tls" (include "rollcall.fullname" .)) }}
 {{- end -}}
 
-{{- /* A value as TOML writes it; whole numbers must not come out as floating ones. */ -}}
+{{- /* Renders a value as TOML. Integers must not be rendered as floats. */ -}}
 {{- define "rollcall.toml" -}}
 {{- if kindIs "map" . -}}
 {{- $entries := list -}}
@@ -131,7 +131,7 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{- end -}}
 {{- end -}}
 
-{{- /* The text of a variable: strings are taken as they are, all else as TOML writes it. */ -}}
+{{- /* Renders the value of an environment variable: strings unchanged, everything else as TOML. */ -}}
 {{- define "rollcall.variable" -}}
 {{- if kindIs "string" . -}}
 {{ . }}
@@ -140,7 +140,7 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{- end -}}
 {{- end -}}
 
-{{- /* The variables of a table of settings, tables in it included. Takes the name so far as `prefix`, the table as `keys`. */ -}}
+{{- /* Renders a table of settings as environment variables, recursively. Arguments: `prefix` (the name so far) and `keys` (the table). */ -}}
 {{- define "rollcall.settings" -}}
 {{- $prefix := .prefix -}}
 {{- range $key, $value := .keys }}
@@ -154,12 +154,12 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{- end }}
 {{- end -}}
 
-{{- /* What a schema cannot say. */ -}}
+{{- /* Checks that the schema cannot express. */ -}}
 {{- define "rollcall.validate" -}}
 {{- if and .Release.IsInstall (lt (int .Values.replicas) (int .Values.cluster.bootstrapNodes)) -}}
-{{- fail (printf "replicas is %d, but cluster.bootstrapNodes is %d: a cluster is founded when all of its founders run; set bootstrapNodes to %d" (int .Values.replicas) (int .Values.cluster.bootstrapNodes) (int .Values.replicas)) -}}
+{{- fail (printf "replicas is %d, but cluster.bootstrapNodes is %d: the cluster bootstraps only when all bootstrap nodes are running; set bootstrapNodes to %d" (int .Values.replicas) (int .Values.cluster.bootstrapNodes) (int .Values.replicas)) -}}
 {{- end -}}
-{{- /* Pods that are all ready prove the name that their data has. */ -}}
+{{- /* If all pods are ready, their configured cluster name matches the name in their data. */ -}}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "rollcall.fullname" .) -}}
 {{- if eq (int (dig "status" "readyReplicas" 0 $running)) (int (dig "spec" "replicas" 0 $running) | default -1) -}}
 {{- $names := list -}}
@@ -169,28 +169,28 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{- end -}}
 {{- end -}}
 {{- if and $names (not (has .Values.cluster.name $names)) -}}
-{{- fail (printf "cluster.name is fixed when a cluster is made: this one's is %s" (last $names)) -}}
+{{- fail (printf "cluster.name is fixed at bootstrap and cannot be changed: set it back to %s" (last $names)) -}}
 {{- end -}}
 {{- end -}}
 {{- $issuers := or (and .Values.tls.enabled .Values.tls.certManager) (and .Values.cluster.tls.enabled .Values.cluster.tls.certManager) -}}
 {{- if and $issuers (not .Values.certManager.issuerRef.name) -}}
-{{- fail "cert-manager is to make certificates: set certManager.issuerRef.name" -}}
+{{- fail "cert-manager needs an issuer to create certificates: set certManager.issuerRef.name" -}}
 {{- end -}}
 {{- if and .Values.tls.enabled (not .Values.tls.certManager) (not .Values.tls.secretName) -}}
-{{- fail "tls.enabled needs a certificate: set tls.secretName, or tls.certManager" -}}
+{{- fail "tls.enabled needs a certificate: set tls.secretName or tls.certManager" -}}
 {{- end -}}
 {{- if and .Values.cluster.tls.enabled (not .Values.cluster.tls.certManager) (not .Values.cluster.tls.secretName) -}}
-{{- fail "cluster.tls.enabled needs certificates: set cluster.tls.secretName, or cluster.tls.certManager" -}}
+{{- fail "cluster.tls.enabled needs certificates: set cluster.tls.secretName or cluster.tls.certManager" -}}
 {{- end -}}
 {{- if and .Values.tls.only (not .Values.tls.enabled) -}}
-{{- fail "tls.only leaves no port open without tls.enabled" -}}
+{{- fail "tls.only without tls.enabled would expose no client port: set tls.enabled, or unset tls.only" -}}
 {{- end -}}
 {{- range .Values.users -}}
 {{- if eq .username "admin" -}}
-{{- fail "the account admin is made by the chart: its password is in the secret, under admin-password" -}}
+{{- fail "users: admin is created by the chart, so remove it from the list; its password is in the Secret under admin-password" -}}
 {{- end -}}
 {{- if and $.Values.secrets.existingSecret (not .existingSecret) -}}
-{{- fail (printf "users: with secrets.existingSecret, %s needs an existingSecret, too" .username) -}}
+{{- fail (printf "users: %s needs an existingSecret for its password, because secrets.existingSecret is set" .username) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

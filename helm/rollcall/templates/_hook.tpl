@@ -1,5 +1,5 @@
-{{- /* The pod of a hook: one container that runs a script with the program's verbs. Takes the root as `root`, the text as `script`
-       and the component as `component`. With `env` it has these variables and the account admin, with `asNode` what a node reads. */ -}}
+{{- /* The pod of a hook: one container that runs a script of CLI commands. Arguments: `root`, `script` and `component`.
+       `env` adds those variables and the credentials of admin; `asNode` adds the variables and files of a node. */ -}}
 {{- define "rollcall.hookPod" -}}
 {{- $root := .root -}}
 restartPolicy: Never
@@ -65,7 +65,7 @@ volumes:
     {{- end }}
 {{- end -}}
 
-{{- /* The job around such a pod. Takes the same, and `hook`, `weight`, and `seconds` until it has failed. */ -}}
+{{- /* The Job that runs a hook pod. Additional arguments: `hook`, `weight` and `seconds` (the deadline). */ -}}
 {{- define "rollcall.hookJob" -}}
 apiVersion: batch/v1
 kind: Job
@@ -78,13 +78,13 @@ metadata:
     helm.sh/hook: {{ .hook }}
     helm.sh/hook-weight: {{ .weight | quote }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    # From Helm 3.18 on it shows what the job said.
+    # Helm 3.18 and later print the job's log.
     helm.sh/hook-output-log-policy: hook-succeeded,hook-failed
 spec:
-  # The scripts try again where that can help.
+  # The scripts do their own retries.
   backoffLimit: 0
   activeDeadlineSeconds: {{ .seconds }}
-  # One that has failed stays for a day, with its log.
+  # Keep a failed job and its log for a day.
   ttlSecondsAfterFinished: 86400
   template:
     metadata:

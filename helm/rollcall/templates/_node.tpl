@@ -1,5 +1,5 @@
-{{- /* What a node reads: its variables and its files. The job that checks the settings before an upgrade gets the same, with
-       `Preflight` set: it does without what that very upgrade makes, passwords of new users and certificates of cert-manager. */ -}}
+{{- /* A node's environment variables and files. The pre-upgrade settings check uses them with `Preflight` set, which omits
+       what the upgrade itself creates: passwords of new users and cert-manager certificates. */ -}}
 {{- define "rollcall.env" -}}
 {{- $address := .Values.listeners.address -}}
 - name: ROLLCALL_NODE__NAME
@@ -12,7 +12,7 @@
     fieldRef:
       fieldPath: metadata.labels['{{ . }}']
 {{- end }}
-# A name, not an address: it is resolved again at every dial, so that a pod may come back anywhere.
+# Peers resolve this DNS name on every connection attempt, so the pod can restart with a new IP address.
 - name: ROLLCALL_NODE__ADVERTISE_HOST
   value: $(ROLLCALL_NODE__NAME).{{ include "rollcall.domain" . }}
 - name: ROLLCALL_NODE__DATA_DIR
@@ -41,7 +41,7 @@
 {{- end }}
 - name: ROLLCALL_ADMIN_PASSWORD_FILE
   value: /etc/rollcall/secrets/admin-password
-# For the program's verbs under `kubectl exec`.
+# Credentials for CLI commands run with `kubectl exec`.
 - name: ROLLCALL_USER
   value: admin
 - name: ROLLCALL_PASSWORD_FILE
@@ -129,7 +129,7 @@
 {{- end }}
 {{- end -}}
 
-{{- /* Without a secret a node waits, and the job starts and names the file that it lacks. */ -}}
+{{- /* If a Secret is missing, a node's pod waits for it. The preflight job starts anyway and reports the missing file. */ -}}
 {{- define "rollcall.volumes" -}}
 {{- $optional := .Preflight | default false -}}
 - name: secrets

@@ -1,7 +1,7 @@
 {{- include "rollcall.sections" . -}}
 {{- $name := include "rollcall.fullname" . -}}
-# Before an upgrade or a rollback: members whose pods go hand over what they hold. It asks the cluster who they are, so that it needs
-# nothing of the cluster's objects, and says the same when the chart is rendered without one.
+# Before an upgrade or a rollback: removes the members whose pods will be deleted. The job reads the member list from Rollcall,
+# so it needs no Kubernetes objects and renders the same without cluster access.
 {{- $env := dict
   "ROLLCALL_ADMIN_URL" (printf "http://%s-admin.%s.svc.%s:8081" $name .Release.Namespace .Values.clusterDomain)
   "PREFIX" $name

@@ -14,14 +14,14 @@ spec:
   selector:
     matchLabels:
       {{- include "rollcall.selector" . | nindent 6 }}
-      # The headless service: it has the nodes that are not ready, too.
+      # The headless Service, which also lists nodes that are not ready.
       app.kubernetes.io/component: peers
   endpoints:
     - port: admin
       path: /metrics
       interval: {{ .Values.metrics.serviceMonitor.interval }}
       relabelings:
-        # The rules and the dashboard tell clusters and nodes apart by these.
+        # The alert rules and the dashboard identify clusters and nodes by these labels.
         - targetLabel: job
           replacement: rollcall
         - targetLabel: cluster

@@ -18,7 +18,7 @@ spec:
               {{- include "rollcall.nodeSelector" . | nindent 14 }}
       ports:
         - port: mesh
-    # The job that lets nodes leave, and the tests.
+    # The leave job and the test pod.
     - from:
         - podSelector:
             matchLabels:

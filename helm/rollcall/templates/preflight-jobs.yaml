@@ -1,7 +1,7 @@
 {{- include "rollcall.sections" . -}}
 {{- if ne (toString .Values.preflight.enabled) "false" }}
 {{- $seconds := .Values.preflight.seconds | default 45 | int }}
-# Before an upgrade changes anything. Of a job whose pod never starts Helm prints only the name, so the image has a job of its own.
+# These jobs run before an upgrade changes anything. If a pod never starts, Helm prints only the job's name, so the image pull is a separate job.
 {{ include "rollcall.hookJob" (dict "root" . "component" "pull-image" "hook" "pre-upgrade" "weight" -2 "seconds" $seconds
   "script" "rollcall --version") }}
 ---

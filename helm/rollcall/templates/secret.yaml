@@ -1,7 +1,7 @@
 {{- include "rollcall.sections" . -}}
 {{- if not .Values.secrets.existingSecret }}
 {{- $name := include "rollcall.fullname" . }}
-{{- /* What is there stays: the cluster was formed with it. */ -}}
+{{- /* Keep existing values, because the cluster was bootstrapped with them. */ -}}
 {{- $found := lookup "v1" "Secret" .Release.Namespace $name }}
 {{- $kept := dict }}
 {{- if $found }}
@@ -14,7 +14,7 @@ metadata:
   labels:
     {{- include "rollcall.labels" . | nindent 4 }}
   annotations:
-    # Claims outlive the release, and their data is worth nothing without this.
+    # The PVCs outlive the release, and their data is unusable without this Secret.
     helm.sh/resource-policy: keep
 type: Opaque
 data:

@@ -1,6 +1,6 @@
 {{- include "rollcall.sections" . -}}
 {{- $name := include "rollcall.fullname" . -}}
-# Nodes find each other by the names that this service gives their pods, long before they are ready.
+# Nodes discover each other through the DNS names of this headless Service, before they are ready.
 apiVersion: v1
 kind: Service
 metadata:

@@ -11,7 +11,7 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "rollcall.peers" . }}
-  # After an outage nodes need each other to have a quorum: one that waited for its forerunner would wait for ever.
+  # After an outage, nodes need each other to reach a quorum, so an ordered start would deadlock.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -88,8 +88,8 @@ spec:
             - name: https
               containerPort: 8443
             {{- end }}
-          # Alive means that the process works: a lost quorum must not restart anybody. Ready means joined, caught up and
-          # with a lease.
+          # Liveness checks only the process, so that a lost quorum restarts no pod. Readiness means that the node has
+          # joined, is caught up and holds a lease.
           startupProbe:
             httpGet:
               path: /healthz
@@ -110,7 +110,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # The drain itself is SIGTERM's; before it, the pod is given time to be taken out of the services.
+          # SIGTERM starts the drain. This delay first lets Kubernetes remove the pod from the Services.
           lifecycle:
             preStop:
               exec:

@@ -1,5 +1,5 @@
 {{- include "rollcall.sections" . -}}
-{{- /* Its clients send no PROXY header. */ -}}
+{{- /* The test's clients send no PROXY header, so it is omitted if the listeners require one. */ -}}
 {{- if not (dig "listeners" "proxy_protocol" false .Values.config) -}}
 {{- $name := include "rollcall.fullname" . -}}
 {{- $hosts := list -}}
