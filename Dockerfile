@@ -1,8 +1,8 @@
-# The image of a node, built from source. Nothing here needs more than Docker's classic builder.
+# Builds the Rollcall image from source. Docker's classic builder is sufficient.
 #
 #   docker build -t rollcall .
 #
-# Both base images can be replaced, for a mirror or for a machine without one:
+# You can override both base images, for example to use a mirror or local images:
 #   docker build --build-arg BUILD_IMAGE=registry.example/rust:1-bookworm --build-arg RUNTIME_IMAGE=… -t rollcall .
 ARG BUILD_IMAGE=rust:1-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
@@ -10,7 +10,7 @@ ARG RUNTIME_IMAGE=debian:bookworm-slim
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /build
 COPY . .
-# What debugging needs is left out: it is four fifths of the program.
+# Strip the debug information, which is four fifths of the binary.
 RUN cargo build --profile dist --locked --bin rollcall \
  && mkdir -p /image/usr/local/bin \
  && strip -o /image/usr/local/bin/rollcall target/dist/rollcall \
@@ -18,7 +18,7 @@ RUN cargo build --profile dist --locked --bin rollcall \
  && chmod 0755 /image/usr/local/bin/rollcall /image/usr/local/bin/rollcall-healthcheck
 
 FROM ${RUNTIME_IMAGE}
-# The number is what charts and volumes count on; a name for it is for people.
+# The chart and the volumes rely on the numeric id 10001. The user name is only for readability.
 RUN echo 'rollcall:x:10001:10001::/var/lib/rollcall:/usr/sbin/nologin' >> /etc/passwd \
  && echo 'rollcall:x:10001:' >> /etc/group \
  && mkdir -p /var/lib/rollcall \
@@ -28,10 +28,10 @@ USER 10001:10001
 WORKDIR /var/lib/rollcall
 ENV ROLLCALL_NODE__DATA_DIR=/var/lib/rollcall/data
 VOLUME /var/lib/rollcall
-# MQTT, MQTT over WebSocket, the status query, management, traffic between nodes.
+# MQTT, MQTT over WebSocket, status queries, management API, inter-node traffic.
 EXPOSE 1883 8083 8080 8081 7400
-# Alive, not ready: Swarm restarts what is not healthy, and a lost quorum is no reason for that.
+# Checks liveness, not readiness: Swarm restarts unhealthy containers, and a lost quorum must not cause a restart.
 HEALTHCHECK --interval=5s --timeout=4s --start-period=30s --retries=3 CMD ["rollcall-healthcheck"]
-# SIGTERM, which docker stop sends, drains the node.
+# `docker stop` sends SIGTERM, which drains the node.
 ENTRYPOINT ["rollcall"]
 CMD ["server"]

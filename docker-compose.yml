@@ -1,20 +1,20 @@
-# Three nodes, Prometheus and Grafana on one machine, to try things out:
+# Three nodes, Prometheus and Grafana on one machine, for evaluation:
 #
-#   docker compose up --build --detach        (or docker-compose, from 1.29 on)
+#   docker compose up --build --detach        (or docker-compose 1.29 or later)
 #
-# Everything is published on loopback only, and the account and the secret have known defaults: change both before
-# anybody else can reach a port.
+# All ports are published on loopback only. The passwords and the cluster secret have well-known defaults: change them
+# before you expose a port to others.
 x-node: &node
   image: rollcall:local
   restart: unless-stopped
-  # Ready, not only alive: joined, caught up, with a lease. Compose restarts nobody for it.
+  # Checks readiness: the node has joined, is caught up and holds a lease. Compose does not restart unhealthy containers.
   healthcheck:
     test: ["CMD", "rollcall-healthcheck", "ready"]
   init: false
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # A drain takes seconds; after this it is killed.
+  # Draining takes a few seconds. Docker kills the node after this period.
   stop_grace_period: 30s
 
 x-settings: &settings
@@ -49,7 +49,7 @@ services:
 
   n2:
     <<: *node
-    # n1 builds it.
+    # The service n1 builds the image.
     pull_policy: never
     environment:
       <<: *settings
@@ -60,7 +60,7 @@ services:
 
   n3:
     <<: *node
-    # n1 builds it.
+    # The service n1 builds the image.
     pull_policy: never
     environment:
       <<: *settings
