@@ -64,15 +64,15 @@ impl Breakage {
     pub fn says(self) -> String {
         let name = |kind: u8| NAMES[usize::from(kind & 15)];
         match self {
-            Breakage::NeverCloses => "never ends a connection".to_owned(),
-            Breakage::Accepts => "takes every CONNECT".to_owned(),
+            Breakage::NeverCloses => "never closes a connection".to_owned(),
+            Breakage::Accepts => "accepts every CONNECT".to_owned(),
             Breakage::Silent(kind) => format!("never sends {}", name(kind)),
-            Breakage::ClosesInsteadOf(kind) => format!("hangs up instead of sending {}", name(kind)),
+            Breakage::ClosesInsteadOf(kind) => format!("closes the connection instead of sending {}", name(kind)),
             Breakage::Doubles(kind) => format!("sends each {} twice", name(kind)),
-            Breakage::Swaps(kind) => format!("sends each two {} in the wrong order", name(kind)),
-            Breakage::Turns(kind, mask) => format!("sends {} with flags {mask:#06b} turned", name(kind)),
+            Breakage::Swaps(kind) => format!("swaps each pair of {} packets", name(kind)),
+            Breakage::Turns(kind, mask) => format!("sends {} with flags {mask:#06b} flipped", name(kind)),
             Breakage::TurnsAt(kind, place, mask) => {
-                format!("sends {} with bits {mask:#04x} of byte {place} turned", name(kind))
+                format!("sends {} with bits {mask:#04x} of byte {place} flipped", name(kind))
             }
             Breakage::SpoilsEnd(kind) => format!("sends {} with a wrong last byte", name(kind)),
             Breakage::Misreads(kind, mask) => format!("misreads flags {mask:#06b} of {}", name(kind)),
@@ -83,20 +83,20 @@ impl Breakage {
                 format!("misreads bits {mask:#04x} of the last byte of {}", name(kind))
             }
             Breakage::Mistakes(kind, from, to) => {
-                format!("takes `{}` for `{}` in {}", from.escape_ascii(), to.escape_ascii(), name(kind))
+                format!("reads `{}` as `{}` in {}", from.escape_ascii(), to.escape_ascii(), name(kind))
             }
-            Breakage::Ignores(kind) => format!("pays no attention to {}", name(kind)),
+            Breakage::Ignores(kind) => format!("ignores {}", name(kind)),
             Breakage::IgnoresWith(kind, mask) => {
-                format!("pays no attention to {} with flags {mask:#06b}", name(kind))
+                format!("ignores {} with flags {mask:#06b}", name(kind))
             }
-            Breakage::Assumes(kind, (words, _)) => format!("takes each {} for one with {words}", name(kind)),
+            Breakage::Assumes(kind, (words, _)) => format!("treats each {} as having {words}", name(kind)),
             Breakage::Gives(kind, (words, _)) => format!("sends each {} with {words}", name(kind)),
             Breakage::InventsWills => "publishes wills for clients without one".to_owned(),
-            Breakage::TakesText => "takes text frames for binary ones".to_owned(),
-            Breakage::WholeFramesOnly => "takes a frame for a packet".to_owned(),
-            Breakage::OtherSubprotocol => "names another sub-protocol".to_owned(),
-            Breakage::NeverClean => "never starts a session afresh".to_owned(),
-            Breakage::KeepsSubscriptions => "answers UNSUBSCRIBE and goes on sending".to_owned(),
+            Breakage::TakesText => "accepts text frames as binary".to_owned(),
+            Breakage::WholeFramesOnly => "assumes one packet per frame".to_owned(),
+            Breakage::OtherSubprotocol => "selects another sub-protocol".to_owned(),
+            Breakage::NeverClean => "never starts a clean session".to_owned(),
+            Breakage::KeepsSubscriptions => "acknowledges UNSUBSCRIBE but keeps delivering".to_owned(),
         }
     }
 }

@@ -37,9 +37,9 @@ const RESPONSE: Given = ("response information", &[RESPONSE_INFORMATION, 0, 1, b
 const A_METHOD: Given = ("an authentication method", &[METHOD, 0, 1, b'x']);
 const EXPIRY: Given = ("a session expiry", &[SESSION_EXPIRY, 0, 0, 0, 1]);
 
-const KNOWN_CODE: &str = "The reason code is among those listed.";
-const SHORT_REASON: &str = "No reason string makes the packet larger than the client takes.";
-const SHORT_PAIR: &str = "No user property makes the packet larger than the client takes.";
+const KNOWN_CODE: &str = "The reason code is one that the standard defines for the packet.";
+const SHORT_REASON: &str = "A reason string must not make the packet exceed the client's Maximum Packet Size.";
+const SHORT_PAIR: &str = "A user property must not make the packet exceed the client's Maximum Packet Size.";
 
 pub(super) const ROWS: &[Statement] = &[
     v3("MQTT-2.2.2-1", "Reserved flags have the values listed.", answers, Turns(kind::SUBACK, 0x01)),
@@ -67,16 +67,16 @@ pub(super) const ROWS: &[Statement] = &[
     v5("MQTT-3.14.2-3", SHORT_REASON, answers, Gives(kind::DISCONNECT, LONG_REASON)),
     v5("MQTT-3.14.2-4", SHORT_PAIR, answers, Gives(kind::DISCONNECT, LONG_PAIR)),
     v5("MQTT-3.14.2-2", "A server's DISCONNECT has no session expiry.", answers, Gives(kind::DISCONNECT, EXPIRY)),
-    v5("MQTT-3.1.2-28", "No response information comes unasked.", answers, Gives(kind::CONNACK, RESPONSE)),
+    v5("MQTT-3.1.2-28", "Response Information is sent only on request.", answers, Gives(kind::CONNACK, RESPONSE)),
     v5(
         "MQTT-4.12.0-6",
-        "A client that named no authentication method is told none.",
+        "If CONNECT has no authentication method, the server sends none.",
         answers,
         Gives(kind::CONNACK, A_METHOD),
     ),
     v5(
         "MQTT-3.1.2-29",
-        "A client that wants no problem information gets none in acknowledgements.",
+        "With Request Problem Information 0, acknowledgements carry no problem information.",
         no_explanations,
         Assumes(kind::CONNECT, NONE),
     ),

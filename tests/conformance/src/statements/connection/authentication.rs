@@ -24,30 +24,40 @@ const MOST: u8 = 200;
 
 pub(in crate::statements) const ROWS: &[Statement] = &[
     v5("MQTT-3.1.2-30", "Before CONNACK a client sends only AUTH or DISCONNECT.", nothing_else, NeverCloses),
-    v5("MQTT-3.15.2-1", "The reason code of AUTH is among those listed.", proved, TurnsAt(kind::AUTH, 0, 0x40)),
+    v5(
+        "MQTT-3.15.2-1",
+        "The reason code is one that the standard defines for AUTH.",
+        proved,
+        TurnsAt(kind::AUTH, 0, 0x40),
+    ),
     v5(
         "MQTT-3.15.2-2",
-        "No reason string makes AUTH larger than the client takes.",
+        "A reason string must not make AUTH exceed the client's Maximum Packet Size.",
         proved,
         Gives(kind::AUTH, LONG_REASON),
     ),
     v5(
         "MQTT-3.15.2-3",
-        "No user property makes AUTH larger than the client takes.",
+        "A user property must not make AUTH exceed the client's Maximum Packet Size.",
         proved,
         Gives(kind::AUTH, LONG_PAIR),
     ),
     v5(
         "MQTT-4.12.0-2",
-        "What the server wants to know more of it asks in an AUTH of 0x18.",
+        "The server requests more authentication data with AUTH 0x18.",
         proved,
         TurnsAt(kind::AUTH, 0, 0x01),
     ),
-    v5("MQTT-4.12.0-4", "A server that refuses an exchange ends the connection.", not_proved, NeverCloses),
-    v5("MQTT-4.12.0-5", "Each AUTH, and the CONNACK, names the method of CONNECT.", proved, Gives(kind::CONNACK, NONE)),
-    v5("MQTT-4.12.0-7", "A client that named no method sends no AUTH.", unasked, NeverCloses),
-    v5("MQTT-4.12.1-1", "A client authenticates again with the method of CONNECT.", other_method, NeverCloses),
-    v5("MQTT-4.12.1-2", "Authentication that fails later ends the connection.", not_proved_again, NeverCloses),
+    v5("MQTT-4.12.0-4", "A server that rejects the authentication closes the connection.", not_proved, NeverCloses),
+    v5(
+        "MQTT-4.12.0-5",
+        "Each AUTH and the CONNACK carry the authentication method from CONNECT.",
+        proved,
+        Gives(kind::CONNACK, NONE),
+    ),
+    v5("MQTT-4.12.0-7", "If CONNECT has no authentication method, the client sends no AUTH.", unasked, NeverCloses),
+    v5("MQTT-4.12.1-1", "A client re-authenticates with the method from CONNECT.", other_method, NeverCloses),
+    v5("MQTT-4.12.1-2", "A failed re-authentication closes the connection.", not_proved_again, NeverCloses),
 ];
 
 fn exchange(method: &str, data: &[u8]) -> Vec<u8> {

@@ -17,37 +17,42 @@ use std::collections::BTreeSet;
 /// Longer than the servers that are tested allow.
 const ID_TOO_LONG: usize = 1_000;
 const IN_ORDER: &str = "The fields of the payload are in the order listed, the password last.";
-const STREAM: &str = "Bytes in order without loss are enough, in whatever pieces.";
+const STREAM: &str = "The server works over any ordered, lossless byte stream, however it is fragmented.";
 const ONE_ID: Given = ("the same assigned id", &[ASSIGNED_ID, 0, 1, b'x']);
 
 pub(in crate::statements) const ROWS: &[Statement] = &[
-    v5("MQTT-3.1.2-6", "Without a stored session a new one begins.", new_session, TurnsAt(kind::CONNACK, 0, 1)),
-    v5("MQTT-3.1.2-9", "With the flag there are topic and payload of a will.", will_missing, Accepts),
-    v3("MQTT-3.1.2-11", "Without the flag there is nothing of a will.", will_unannounced, Accepts),
-    v3("MQTT-3.1.2-12", "Without a will none is published.", no_will, InventsWills),
-    v3("MQTT-3.1.2-18", "Without the flag there is no user name.", username_unannounced, Accepts),
-    v5("MQTT-3.1.2-16", "Without the flag there is no user name.", username_unannounced, Accepts),
+    v5("MQTT-3.1.2-6", "If no session is stored, a new one is created.", new_session, TurnsAt(kind::CONNACK, 0, 1)),
+    v5("MQTT-3.1.2-9", "With the Will Flag, CONNECT has a will topic and payload.", will_missing, Accepts),
+    v3("MQTT-3.1.2-11", "Without the Will Flag, CONNECT has no will fields.", will_unannounced, Accepts),
+    v3("MQTT-3.1.2-12", "Without the Will Flag, no will is published.", no_will, InventsWills),
+    v3("MQTT-3.1.2-18", "Without the User Name Flag, there is no user name.", username_unannounced, Accepts),
+    v5("MQTT-3.1.2-16", "Without the User Name Flag, there is no user name.", username_unannounced, Accepts),
     v3("MQTT-3.1.3-1", IN_ORDER, in_order, MisreadsEnd(kind::CONNECT, 1)),
     v5("MQTT-3.1.3-1", IN_ORDER, in_order, MisreadsEnd(kind::CONNECT, 1)),
-    v3("MQTT-3.1.3-9", "A client id that is rejected is answered 0x02, and the connection ends.", id_rejected, Accepts),
-    v5("MQTT-3.1.3-8", "After a client id is rejected the connection ends.", id_rejected, NeverCloses),
-    v5("MQTT-3.1.4-2", "A client that may not connect is sent away.", refused, NeverCloses),
-    v3("MQTT-3.2.2-6", "Where no return code fits, the connection ends without a CONNACK.", no_code, Accepts),
-    v5("MQTT-3.2.2-9", "A server that says nothing else takes all QoS.", every_qos, Silent(kind::PUBREC)),
-    v5("MQTT-3.2.2-15", "A packet beyond the server's maximum ends the connection.", packet_too_large, NeverCloses),
+    v3("MQTT-3.1.3-9", "A rejected client id gets 0x02, and the connection is closed.", id_rejected, Accepts),
+    v5("MQTT-3.1.3-8", "After a client id is rejected, the connection is closed.", id_rejected, NeverCloses),
+    v5("MQTT-3.1.4-2", "A client that is not allowed to connect is disconnected.", refused, NeverCloses),
+    v3("MQTT-3.2.2-6", "If no return code applies, the connection is closed without a CONNACK.", no_code, Accepts),
+    v5("MQTT-3.2.2-9", "A server that announces no Maximum QoS accepts every QoS.", every_qos, Silent(kind::PUBREC)),
+    v5(
+        "MQTT-3.2.2-15",
+        "A packet above the server's Maximum Packet Size closes the connection.",
+        packet_too_large,
+        NeverCloses,
+    ),
     v5(
         "MQTT-3.2.2-16",
-        "An assigned client id is told, and is no other session's.",
+        "An assigned client id is returned, and no other session uses it.",
         new_ids,
         Gives(kind::CONNACK, ONE_ID),
     ),
     v5(
         "MQTT-3.2.2-22",
-        "Without a Server Keep Alive the client's own is in force.",
+        "Without a Server Keep Alive, the client's value applies.",
         keep_alive,
         MisreadsAt(kind::CONNECT, 9, 0x3C),
     ),
-    v5("MQTT-4.13.2-1", "A CONNACK or DISCONNECT with an error ends the connection.", refused, NeverCloses),
+    v5("MQTT-4.13.2-1", "A CONNACK or DISCONNECT with an error closes the connection.", refused, NeverCloses),
     v3("MQTT-7.1.1-1", STREAM, byte_by_byte, Silent(kind::PINGRESP)),
     v5("MQTT-4.2.0-1", STREAM, byte_by_byte, Silent(kind::PINGRESP)),
 ];

@@ -20,7 +20,7 @@ pub(in crate::statements) const ROWS: &[Statement] = &[
         last_packet,
         Ignores(kind::DISCONNECT),
     ),
-    v5("MQTT-3.14.0-1", "No DISCONNECT is sent before a CONNACK that says yes.", no_disconnect_first, NeverCloses),
+    v5("MQTT-3.14.0-1", "No DISCONNECT is sent before a successful CONNACK.", no_disconnect_first, NeverCloses),
     v5(
         "MQTT-3.1.2-24",
         "No packet larger than the client's Maximum Packet Size is sent.",

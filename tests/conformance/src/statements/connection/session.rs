@@ -12,13 +12,13 @@ use std::time::Duration;
 const QUIET: Duration = Duration::from_millis(300);
 
 pub(in crate::statements) const ROWS: &[Statement] = &[
-    v3("MQTT-3.1.2-4", "Without a clean session, the stored one goes on.", resumes, MisreadsAt(kind::CONNECT, 7, 0x02)),
-    v5(
-        "MQTT-3.1.2-5",
-        "Without a clean start, the stored session goes on.",
+    v3(
+        "MQTT-3.1.2-4",
+        "With Clean Session 0, the stored session resumes.",
         resumes,
         MisreadsAt(kind::CONNECT, 7, 0x02),
     ),
+    v5("MQTT-3.1.2-5", "With Clean Start 0, the stored session resumes.", resumes, MisreadsAt(kind::CONNECT, 7, 0x02)),
     v3("MQTT-3.2.2-2", "A stored session gives Session Present 1.", resumes, TurnsAt(kind::CONNACK, 0, 1)),
     v5(
         "MQTT-3.1.2-23",
@@ -26,35 +26,35 @@ pub(in crate::statements) const ROWS: &[Statement] = &[
         resumes,
         TurnsAt(kind::CONNACK, 0, 1),
     ),
-    v3("MQTT-4.1.0-1", "A session is kept for as long as it is due.", resumes, MisreadsAt(kind::CONNECT, 7, 0x02)),
+    v3(
+        "MQTT-4.1.0-1",
+        "Session state is stored for the lifetime of the session.",
+        resumes,
+        MisreadsAt(kind::CONNECT, 7, 0x02),
+    ),
     v3("MQTT-4.1.0-2", "A session lasts at least as long as its connection.", lasts, Silent(kind::PUBLISH)),
     v5("MQTT-4.1.0-1", "A session lasts at least as long as its connection.", lasts, Silent(kind::PUBLISH)),
-    v3("MQTT-3.1.4-3", "CONNECT is followed by what it says of the session.", cleans, NeverClean),
-    v5("MQTT-3.1.4-4", "CONNECT is followed by what it says of the session.", cleans, NeverClean),
-    v3("MQTT-3.1.2-6", "A clean session discards the earlier one.", cleans, NeverClean),
+    v3("MQTT-3.1.4-3", "The server starts or resumes the session as CONNECT requests.", cleans, NeverClean),
+    v5("MQTT-3.1.4-4", "The server starts or resumes the session as CONNECT requests.", cleans, NeverClean),
+    v3("MQTT-3.1.2-6", "Clean Session 1 discards the previous session.", cleans, NeverClean),
     v5("MQTT-3.1.2-4", "A clean start discards the earlier session.", cleans, NeverClean),
-    v3(
-        "MQTT-3.1.2-5",
-        "Messages at QoS 1 and 2 for a client that is away are kept.",
-        keeps_messages,
-        Silent(kind::PUBLISH),
-    ),
-    v3("MQTT-4.5.0-1", "Matching messages go into the state of the session.", keeps_messages, Swaps(kind::PUBLISH)),
-    v5("MQTT-4.5.0-1", "Matching messages go into the state of the session.", keeps_messages, Silent(kind::PUBLISH)),
+    v3("MQTT-3.1.2-5", "QoS 1 and 2 messages for an offline client are stored.", keeps_messages, Silent(kind::PUBLISH)),
+    v3("MQTT-4.5.0-1", "Matching messages are added to the session state.", keeps_messages, Swaps(kind::PUBLISH)),
+    v5("MQTT-4.5.0-1", "Matching messages are added to the session state.", keeps_messages, Silent(kind::PUBLISH)),
     v3(
         "MQTT-4.4.0-1",
-        "What was not acknowledged is sent again after a reconnect, under its identifier.",
+        "Unacknowledged packets are resent after a reconnect, with their original identifiers.",
         sends_again,
         Silent(kind::PUBLISH),
     ),
     v5(
         "MQTT-4.4.0-1",
-        "What was not acknowledged is sent again after a reconnect, under its identifier.",
+        "Unacknowledged packets are resent after a reconnect, with their original identifiers.",
         sends_again,
         Silent(kind::PUBLISH),
     ),
-    v3("MQTT-3.3.1-1", "A PUBLISH sent again has DUP 1.", sends_again, Turns(kind::PUBLISH, 0x08)),
-    v5("MQTT-3.3.1-1", "A PUBLISH sent again has DUP 1.", sends_again, Turns(kind::PUBLISH, 0x08)),
+    v3("MQTT-3.3.1-1", "A resent PUBLISH has DUP 1.", sends_again, Turns(kind::PUBLISH, 0x08)),
+    v5("MQTT-3.3.1-1", "A resent PUBLISH has DUP 1.", sends_again, Turns(kind::PUBLISH, 0x08)),
 ];
 
 /// Makes a session with one subscription at QoS 1, and leaves.

@@ -9,9 +9,9 @@ use rollcall_test_cluster::mqtt::WebSocket;
 use std::io::ErrorKind;
 
 const TEXT: u8 = 0x81;
-const BINARY_ONLY: &str = "A text frame ends the connection.";
-const NOT_ALIGNED: &str = "Packets and frames need not begin together.";
-const SUBPROTOCOL: &str = "The sub-protocol that the server names is `mqtt`.";
+const BINARY_ONLY: &str = "A WebSocket text frame closes the connection.";
+const NOT_ALIGNED: &str = "Packets need not be aligned with WebSocket frames.";
+const SUBPROTOCOL: &str = "The server selects the sub-protocol `mqtt`.";
 
 pub(in crate::statements) const ROWS: &[Statement] = &[
     v3("MQTT-6.0.0-1", BINARY_ONLY, text_frame, TakesText),

@@ -44,7 +44,7 @@ pub(in crate::statements) const ROWS: &[Statement] = &[
     ),
     v3("MQTT-3.1.2-17", "A will with RETAIN is published as retained.", retained, MisreadsAt(kind::CONNECT, 7, 0x20)),
     v5("MQTT-3.1.2-15", "A will with RETAIN is published as retained.", retained, MisreadsAt(kind::CONNECT, 7, 0x20)),
-    v3("MQTT-3.1.2-9", "A will has its QoS and RETAIN from the flags.", flags, Turns(kind::PUBLISH, 0x02)),
+    v3("MQTT-3.1.2-9", "The connect flags set the will's QoS and RETAIN.", flags, Turns(kind::PUBLISH, 0x02)),
 ];
 
 fn published(world: &World) -> Outcome {

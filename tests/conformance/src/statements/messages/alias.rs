@@ -13,17 +13,32 @@ use rollcall_client::mqtt::{
 const TEN: Given = ("a Topic Alias Maximum of 10", &[ALIAS_MAXIMUM, 0, 10]);
 
 pub(in crate::statements) const ROWS: &[Statement] = &[
-    v5("MQTT-3.1.2-26", "No alias beyond the client's maximum is sent.", within_maximum, Assumes(kind::CONNECT, TEN)),
+    v5(
+        "MQTT-3.1.2-26",
+        "No topic alias above the client's maximum is sent.",
+        within_maximum,
+        Assumes(kind::CONNECT, TEN),
+    ),
     v5(
         "MQTT-3.3.2-11",
         "A server's aliases are within the client's maximum.",
         within_maximum,
         Assumes(kind::CONNECT, TEN),
     ),
-    v5("MQTT-3.1.2-27", "Without a maximum no alias is sent.", none_unasked, Assumes(kind::CONNECT, TEN)),
-    v5("MQTT-3.2.2-17", "An alias beyond the server's maximum ends the connection.", one_more, NeverCloses),
-    v5("MQTT-3.3.2-7", "Aliases end with their connection.", not_carried_on, NeverCloses),
-    v5("MQTT-3.3.2-12", "Every alias within the server's maximum is taken.", all_taken, Assumes(kind::PUBLISH, NONE)),
+    v5(
+        "MQTT-3.1.2-27",
+        "Without a Topic Alias Maximum, no topic alias is sent.",
+        none_unasked,
+        Assumes(kind::CONNECT, TEN),
+    ),
+    v5("MQTT-3.2.2-17", "A topic alias above the server's maximum closes the connection.", one_more, NeverCloses),
+    v5("MQTT-3.3.2-7", "Topic aliases do not outlive their connection.", not_carried_on, NeverCloses),
+    v5(
+        "MQTT-3.3.2-12",
+        "The server accepts every topic alias up to its maximum.",
+        all_taken,
+        Assumes(kind::PUBLISH, NONE),
+    ),
 ];
 
 /// The highest alias that a client with these properties is sent, of three topics.

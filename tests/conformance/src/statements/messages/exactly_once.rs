@@ -14,51 +14,41 @@ const DUP: u8 = 0x08;
 /// A broker that begins each session afresh which is to go on.
 const FORGETS: Breakage = MisreadsAt(kind::CONNECT, 7, 0x02);
 /// An identifier that is under way is not given to a second message.
-const UNUSED: &str = "Messages under way have identifiers of their own.";
+const UNUSED: &str = "In-flight messages have distinct identifiers.";
 
 pub(in crate::statements) const ROWS: &[Statement] = &[
     v3("MQTT-2.3.1-4", UNUSED, own_ids, Doubles(kind::PUBLISH)),
     v5("MQTT-2.2.1-4", UNUSED, own_ids, Doubles(kind::PUBLISH)),
     v5("MQTT-4.3.2-1", "QoS 1: a new message gets an unused identifier.", own_ids, Doubles(kind::PUBLISH)),
     v5("MQTT-4.3.3-1", "QoS 2: a new message gets an unused identifier.", own_ids, Doubles(kind::PUBLISH)),
-    v5("MQTT-4.3.2-3", "QoS 1: what has no PUBACK is not acknowledged.", published_again_at_1, FORGETS),
+    v5("MQTT-4.3.2-3", "QoS 1: a PUBLISH is unacknowledged until its PUBACK arrives.", published_again_at_1, FORGETS),
     v5("MQTT-4.3.3-2", "QoS 2: a PUBLISH with an identifier, QoS 2 and DUP 0.", first_time, Turns(kind::PUBLISH, DUP)),
-    v5("MQTT-4.3.3-3", "QoS 2: what has no PUBREC is not acknowledged.", published_again_at_2, FORGETS),
-    v5("MQTT-4.3.3-5", "QoS 2: a PUBREL without PUBCOMP is sent again.", released_again, FORGETS),
-    v5("MQTT-4.3.3-6", "QoS 2: after its PUBREL no message is sent again.", released_again, Ignores(kind::PUBREC)),
-    v5("MQTT-4.3.3-7", "QoS 2: what was sent once expires no more.", sent_though_expired, FORGETS),
-    v3(
-        "MQTT-4.6.0-1",
-        "What is sent again comes in the order of the first time.",
-        again_in_order,
-        Swaps(kind::PUBLISH),
-    ),
-    v5(
-        "MQTT-4.6.0-1",
-        "What is sent again comes in the order of the first time.",
-        again_in_order,
-        Swaps(kind::PUBLISH),
-    ),
-    v3("MQTT-4.6.0-4", "PUBRELs come in the order of the PUBRECs.", released_in_order, Swaps(kind::PUBREL)),
-    v5("MQTT-4.6.0-4", "PUBRELs come in the order of the PUBRECs.", released_in_order, Swaps(kind::PUBREL)),
-    v5("MQTT-4.4.0-2", "A message that the client refuses is not sent again.", refused, Ignores(kind::PUBACK)),
-    v3("MQTT-3.10.4-3", "What is under way is completed after UNSUBSCRIBE.", completed, Silent(kind::PUBREL)),
-    v5("MQTT-3.10.4-3", "What is under way is completed after UNSUBSCRIBE.", completed, Silent(kind::PUBREL)),
+    v5("MQTT-4.3.3-3", "QoS 2: a PUBLISH is unacknowledged until its PUBREC arrives.", published_again_at_2, FORGETS),
+    v5("MQTT-4.3.3-5", "QoS 2: a PUBREL without PUBCOMP is resent.", released_again, FORGETS),
+    v5("MQTT-4.3.3-6", "QoS 2: a PUBLISH is not resent after its PUBREL.", released_again, Ignores(kind::PUBREC)),
+    v5("MQTT-4.3.3-7", "QoS 2: a message does not expire once it has been sent.", sent_though_expired, FORGETS),
+    v3("MQTT-4.6.0-1", "Messages are resent in their original order.", again_in_order, Swaps(kind::PUBLISH)),
+    v5("MQTT-4.6.0-1", "Messages are resent in their original order.", again_in_order, Swaps(kind::PUBLISH)),
+    v3("MQTT-4.6.0-4", "PUBRELs are sent in the order of the PUBRECs.", released_in_order, Swaps(kind::PUBREL)),
+    v5("MQTT-4.6.0-4", "PUBRELs are sent in the order of the PUBRECs.", released_in_order, Swaps(kind::PUBREL)),
+    v5("MQTT-4.4.0-2", "A message that the client rejects is not resent.", refused, Ignores(kind::PUBACK)),
+    v3("MQTT-3.10.4-3", "In-flight deliveries are completed after UNSUBSCRIBE.", completed, Silent(kind::PUBREL)),
+    v5("MQTT-3.10.4-3", "In-flight deliveries are completed after UNSUBSCRIBE.", completed, Silent(kind::PUBREL)),
     v5(
         "MQTT-4.3.2-5",
-        "QoS 1: after PUBACK the identifier is a new message's.",
+        "QoS 1: after PUBACK, the same identifier denotes a new message.",
         new_at_1,
         IgnoresWith(kind::PUBLISH, DUP),
     ),
     v5(
         "MQTT-4.3.3-9",
-        "QoS 2: after a refusal the identifier is a new message's.",
+        "QoS 2: after a PUBREC with an error code, the same identifier denotes a new message.",
         new_after_refusal,
         TurnsAt(kind::PUBREC, 2, 0x80),
     ),
     v5(
         "MQTT-4.3.3-12",
-        "QoS 2: after PUBCOMP the identifier is a new message's.",
+        "QoS 2: after PUBCOMP, the same identifier denotes a new message.",
         new_at_2,
         IgnoresWith(kind::PUBLISH, DUP),
     ),

@@ -22,14 +22,14 @@ const TWO_MINUTES: Given = ("a session expiry of two minutes", &[SESSION_EXPIRY,
 pub(in crate::statements) const ROWS: &[Statement] = &[
     v5(
         "MQTT-3.1.3-9",
-        "A will does not come when the client is back before its delay is over.",
+        "The will is not published if the client reconnects within the will delay.",
         will_is_called_off,
         Assumes(kind::CONNECT, NONE),
     ),
     v5("MQTT-3.3.2-5", "A message that has expired is not delivered any more.", expired, Assumes(kind::PUBLISH, NONE)),
     v5(
         "MQTT-3.3.2-6",
-        "A message goes on with the rest of its time to live.",
+        "A message is forwarded with its remaining expiry interval.",
         time_left,
         Gives(kind::PUBLISH, AS_PUBLISHED),
     ),
@@ -41,7 +41,7 @@ pub(in crate::statements) const ROWS: &[Statement] = &[
     ),
     v5(
         "MQTT-4.3.3-13",
-        "QoS 2: the handshake goes on though the message has expired.",
+        "QoS 2: the handshake continues even if the message has expired.",
         handshake_goes_on,
         Silent(kind::PUBCOMP),
     ),

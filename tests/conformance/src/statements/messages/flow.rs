@@ -15,16 +15,21 @@ use rollcall_test_cluster::mqtt::Arrival;
 const THREE: Given = ("a Receive Maximum of 3", &[RECEIVE_MAXIMUM, 0, 3]);
 
 pub(in crate::statements) const ROWS: &[Statement] = &[
+    v5("MQTT-3.3.4-7", "A client that exceeds the server's Receive Maximum is disconnected.", too_many, NeverCloses),
     v5(
-        "MQTT-3.3.4-7",
-        "A client with more messages under way than the server's Receive Maximum is sent away.",
-        too_many,
-        NeverCloses,
+        "MQTT-3.3.4-10",
+        "At Receive Maximum, the server delays only PUBLISH packets.",
+        others_go_on,
+        Silent(kind::SUBACK),
     ),
-    v5("MQTT-3.3.4-10", "Only messages wait for acknowledgements.", others_go_on, Silent(kind::SUBACK)),
-    v5("MQTT-4.9.0-1", "The first messages are no more than Receive Maximum.", quota, Assumes(kind::CONNECT, NONE)),
-    v5("MQTT-4.9.0-2", "Without quota no message over QoS 0 is sent.", quota, Assumes(kind::CONNECT, THREE)),
-    v5("MQTT-4.9.0-3", "Without quota all other packets are answered.", others_go_on, Silent(kind::PUBACK)),
+    v5("MQTT-4.9.0-1", "The initial send quota is at most Receive Maximum.", quota, Assumes(kind::CONNECT, NONE)),
+    v5("MQTT-4.9.0-2", "At a send quota of 0, no message above QoS 0 is sent.", quota, Assumes(kind::CONNECT, THREE)),
+    v5(
+        "MQTT-4.9.0-3",
+        "At a send quota of 0, all other packets are still answered.",
+        others_go_on,
+        Silent(kind::PUBACK),
+    ),
 ];
 
 fn too_many(world: &World) -> Outcome {

@@ -11,17 +11,17 @@ pub(in crate::statements) const ROWS: &[Statement] = &[
     v5("MQTT-4.8.2-3", "The QoS granted to the chosen member is respected.", granted_qos, Turns(kind::PUBLISH, 0x06)),
     v5(
         "MQTT-4.8.2-4",
-        "At QoS 2 a delivery that was begun is completed when the member is back.",
+        "An in-flight QoS 2 delivery is completed when the member reconnects.",
         completed,
         MisreadsAt(kind::CONNECT, 7, 0x02),
     ),
     v5(
         "MQTT-4.8.2-5",
-        "At QoS 2 no other member gets what was begun, though the session has ended.",
+        "An in-flight QoS 2 message goes to no other member, even if the session ends.",
         not_for_others,
         MisreadsEnd(kind::SUBSCRIBE, 0x03),
     ),
-    v5("MQTT-4.8.2-6", "What a member refuses goes to no other.", refused, Ignores(kind::PUBACK)),
+    v5("MQTT-4.8.2-6", "A message that a member rejects goes to no other member.", refused, Ignores(kind::PUBACK)),
 ];
 
 fn member(world: &World, id: &str, lasting: bool, qos: u8) -> Result<Client, String> {

@@ -9,22 +9,22 @@ use rollcall_client::mqtt::{Publish, kind, subscribe};
 pub(in crate::statements) const ROWS: &[Statement] = &[
     v3(
         "MQTT-1.5.3-3",
-        "U+FEFF is a character like others, and is not taken away.",
+        "U+FEFF is an ordinary character, and is not stripped.",
         byte_order_mark,
         Mistakes(kind::PUBLISH, 0xBF, 0xBE),
     ),
     v5(
         "MQTT-1.5.4-3",
-        "U+FEFF is a character like others, and is not taken away.",
+        "U+FEFF is an ordinary character, and is not stripped.",
         byte_order_mark,
         Mistakes(kind::PUBLISH, 0xBF, 0xBE),
     ),
-    v3("MQTT-4.7.1-1", "Wildcards in filters match; in topics they are not allowed.", matching, Silent(kind::PUBLISH)),
-    v5("MQTT-4.7.0-1", "Wildcards in filters match; in topics they are not allowed.", matching, Silent(kind::PUBLISH)),
-    v3("MQTT-4.7.1-2", "`#` is the last level, and a whole one.", bad_hash, NeverCloses),
-    v5("MQTT-4.7.1-1", "`#` is the last level, and a whole one.", bad_hash, NeverCloses),
-    v3("MQTT-4.7.1-3", "`+` is a whole level.", bad_plus, NeverCloses),
-    v5("MQTT-4.7.1-2", "`+` is a whole level.", bad_plus, NeverCloses),
+    v3("MQTT-4.7.1-1", "Wildcards are allowed in filters, but not in topic names.", matching, Silent(kind::PUBLISH)),
+    v5("MQTT-4.7.0-1", "Wildcards are allowed in filters, but not in topic names.", matching, Silent(kind::PUBLISH)),
+    v3("MQTT-4.7.1-2", "`#` occupies a whole level, which must be the last.", bad_hash, NeverCloses),
+    v5("MQTT-4.7.1-1", "`#` occupies a whole level, which must be the last.", bad_hash, NeverCloses),
+    v3("MQTT-4.7.1-3", "`+` occupies a whole level.", bad_plus, NeverCloses),
+    v5("MQTT-4.7.1-2", "`+` occupies a whole level.", bad_plus, NeverCloses),
     v3(
         "MQTT-4.7.2-1",
         "Filters that begin with a wildcard do not match topics that begin with `$`.",
@@ -53,7 +53,7 @@ pub(in crate::statements) const ROWS: &[Statement] = &[
         not_normalised,
         Mistakes(kind::PUBLISH, b'Z', b'z'),
     ),
-    v3("MQTT-3.8.3-2", "Filters with wildcards are supported, or refused.", matching, SpoilsEnd(kind::PUBLISH)),
+    v3("MQTT-3.8.3-2", "Filters with wildcards are either supported or rejected.", matching, SpoilsEnd(kind::PUBLISH)),
 ];
 
 fn arrives(world: &World, filter: &str, topic: &str) -> Outcome {
