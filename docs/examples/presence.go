@@ -1,4 +1,4 @@
-// Who is online, as any node tells it: ACCOUNT=user:password go run presence.go http://node1:8080 … until Ctrl-C.
+// Tracks online clients until Ctrl-C. Usage: ACCOUNT=user:password go run presence.go http://node1:8080 …
 package main
 
 import (
@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// A stream that says nothing for so long is dead.
+// A stream times out after this long without data.
 const silence = 30 * time.Second
 
-// A client as far as it is known.
+// The last known state of a client.
 type client struct {
 	ID     string `json:"client_id"`
 	Epoch  uint64 `json:"epoch"`
@@ -26,11 +26,11 @@ type client struct {
 
 type reader struct {
 	state map[string]client
-	// The place in the stream, "" for none.
+	// The resume token, "" for none.
 	token string
 }
 
-// Learn keeps the reader's rule: a connect wins with a greater epoch, a disconnect with an equal or greater one.
+// learn applies the reader's rule: a connect wins with a greater epoch, a disconnect with an equal or greater one.
 func (r *reader) learn(news client) {
 	known := r.state[news.ID]
 	if news.Epoch > known.Epoch || news.Epoch == known.Epoch && known.Online && !news.Online {
@@ -61,7 +61,7 @@ func (r *reader) ask(ctx context.Context, address string) (*http.Response, error
 	return response, nil
 }
 
-// Page learns one page of the list and gives the place of the next one, if there is one.
+// page loads one page of the client list and returns the next cursor, or nil after the last page.
 func (r *reader) page(ctx context.Context, node, query string) (*string, error) {
 	ctx, cancel := context.WithTimeout(ctx, silence)
 	defer cancel()
@@ -96,7 +96,7 @@ func (r *reader) hear(ctx context.Context, node, kind, data string) error {
 	switch kind {
 	case "position":
 		if r.token == "" {
-			// All that the list tells lies behind this place.
+			// The list is at least as new as this position.
 			return r.learnAll(ctx, node)
 		}
 	case "client_connected", "client_disconnected":
@@ -112,7 +112,7 @@ func (r *reader) hear(ctx context.Context, node, kind, data string) error {
 	return nil
 }
 
-// Follow reads one stream to its end.
+// follow reads one stream until it ends.
 func (r *reader) follow(ctx context.Context, node string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -141,7 +141,7 @@ func (r *reader) follow(ctx context.Context, node string) error {
 			return err
 		}
 		if id, told := event["id"]; told {
-			// That of a gap is empty: begin anew.
+			// A gap has an empty id, which forces a reload.
 			r.token = id
 		}
 		event = map[string]string{}

@@ -1,13 +1,13 @@
-"""Who is online, as any node tells it: ACCOUNT=user:password python3 presence.py http://node1:8080 … until Ctrl-C."""
+"""Tracks online clients until Ctrl-C. Usage: ACCOUNT=user:password python3 presence.py http://node1:8080 …"""
 import base64, http.client, itertools, json, os, signal, sys, time, urllib.request
 
-state, token = {}, ""  # client id -> (epoch, "connected" or "disconnected"); the place in the stream, "" for none
+state, token = {}, ""  # client id -> (epoch, "connected" or "disconnected"); the resume token, "" for none
 account = {"Authorization": "Basic " + base64.b64encode(os.environ["ACCOUNT"].encode()).decode()}
 
-def ask(url, headers=account):  # a stream that says nothing for 30 seconds is dead
+def ask(url, headers=account):  # a stream times out after 30 seconds without data
     return urllib.request.urlopen(urllib.request.Request(url, headers=headers), timeout=30)
 
-def learn(client, *news):  # the reader's rule: the highest epoch, and of one epoch its end, which is the later word
+def learn(client, *news):  # the reader's rule: the highest epoch wins, then "disconnected" > "connected"
     before, state[client] = state.get(client), max(state.get(client, (0, "")), news)
     if state[client] != before: print(client, news[1], file=sys.stderr, flush=True)
 
@@ -27,8 +27,8 @@ for url in itertools.cycle(sys.argv[1:]):
             if name or "data" not in event: continue  # an empty line ends an event
             kind, told = event["event"], json.loads(event["data"])
             if kind.startswith("client_"): learn(told["clientid"], told["epoch"], kind.removeprefix("client_"))
-            elif kind == "position" and not token: learn_all(url)  # all that it tells lies behind this place
-            token, event = event.get("id", token), {}  # that of a gap is empty: begin anew
+            elif kind == "position" and not token: learn_all(url)  # the list is at least as new as this position
+            token, event = event.get("id", token), {}  # a gap has an empty id, which forces a reload
     except (OSError, http.client.HTTPException) as failure:
         print(url, failure, file=sys.stderr)
         token = "" if getattr(failure, "code", 0) == 410 else token

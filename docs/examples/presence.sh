@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Who is online, as any node tells it: ACCOUNT=user:password presence.sh http://node1:8080 … until Ctrl-C.
-# With curl and jq. Client ids stay as JSON writes them.
+# Tracks online clients until Ctrl-C. Usage: ACCOUNT=user:password presence.sh http://node1:8080 …
+# Needs curl and jq. Client ids are kept JSON-encoded.
 set -u
 declare -A epoch=() online=() # by client id
-token=""                      # the place in the stream, empty for none
+token=""                      # the resume token, empty for none
 
 ask() { curl --silent --no-buffer --user "$ACCOUNT" "$@"; }
 
-learn() { # client id, epoch, true or false: the reader's rule
+learn() { # applies the reader's rule; arguments: client id, epoch, true or false
     local known=${epoch[$1]:-0} was=${online[$1]:-false}
     if (($2 > known)) || { (($2 == known)) && [[ $was == true && $3 == false ]]; }; then
         epoch[$1]=$2 online[$1]=$3
@@ -15,7 +15,7 @@ learn() { # client id, epoch, true or false: the reader's rule
     fi
 }
 
-learn_all() { # from this node; false if it did not tell all
+learn_all() { # loads all clients from the given node; fails if the list is incomplete
     local cursor="" page client number is
     epoch=() online=()
     while [[ $cursor != null ]]; do
@@ -27,15 +27,15 @@ learn_all() { # from this node; false if it did not tell all
     done
 }
 
-heard() { # node, kind, epoch, client id
+heard() { # handles one event; arguments: node, kind, epoch, client id
     case $2 in
     client_connected) learn "$4" "$3" true ;;
     client_disconnected) learn "$4" "$3" false ;;
-    position) [[ -n $token ]] || learn_all "$1" ;; # all that the list tells lies behind this place
+    position) [[ -n $token ]] || learn_all "$1" ;; # the list is at least as new as this position
     esac
 }
 
-events() { # of one stream to its end, line by line, with epoch and client id as data; silent for 30 seconds it is dead
+events() { # prints a stream's lines, with data reduced to epoch and client id; times out after 30 idle seconds
     ask --fail --speed-limit 1 --speed-time 30 --write-out 'status:%{http_code}\n' \
         --header "Last-Event-ID: $token" "$1/presence/events" |
         jq --raw-input --raw-output --unbuffered \
@@ -43,7 +43,7 @@ events() { # of one stream to its end, line by line, with epoch and client id as
              else "data:" + (.[6:] | fromjson? // {} | "\(.epoch)\t\(.clientid | tojson)") end'
 }
 
-follow() { # one stream to its end
+follow() { # reads one stream until it ends
     local name value id="" has_id="" kind="" number="" client=""
     while IFS=: read -r name value; do
         case $name in
@@ -53,7 +53,7 @@ follow() { # one stream to its end
         status) [[ $value != 410 ]] || token="" ;;
         "")
             heard "$1" "$kind" "$number" "$client" || return
-            [[ -z $has_id ]] || token=$id # that of a gap is empty: begin anew
+            [[ -z $has_id ]] || token=$id # a gap has an empty id, which forces a reload
             has_id=""
             ;;
         esac
