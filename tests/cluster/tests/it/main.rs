@@ -11,6 +11,8 @@ mod access;
 mod common;
 mod demo;
 mod faults;
+mod first_day;
+mod guide;
 mod inboxes;
 mod interop;
 mod messages;
